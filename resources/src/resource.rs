@@ -115,6 +115,11 @@ impl Resource {
     pub fn volume_id(&self) -> Option<&VolumeId> {
         Some(&self.disk.as_ref()?.persistence.as_ref()?.id)
     }
+    /// Who created it, when it is a volume and names somebody.
+    #[must_use]
+    pub fn creator(&self) -> Option<&Principal> {
+        self.disk.as_ref()?.persistence.as_ref()?.principal.as_ref()
+    }
     /// Physical origin; none also for the agent's work directory.
     #[must_use]
     pub fn disk_source(&self) -> Option<&DiskSource> {

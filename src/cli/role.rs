@@ -1,10 +1,12 @@
-//! `holdfast role list`.
+//! `holdfast role list|guard|unguard`.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
+use resources::role::Role;
 use serde_json::{Value, json};
 
 use super::client::Client;
 use super::listing::{Listing, View};
+use super::mutation::Mutation;
 use super::output::Output;
 use super::resource;
 use crate::exit::Failure;
@@ -15,6 +17,22 @@ pub(super) enum Command {
     /// List roles with a framework, a reservation or an allocation, and the roles above them
     #[command(after_help = "Example: holdfast role list")]
     List(View),
+    /// Offer what a principal reserved or created in a role to that principal's frameworks alone
+    #[command(after_help = "Example: holdfast role guard ads")]
+    Guard(Guard),
+    /// Offer everything of a role to all its frameworks again
+    #[command(after_help = "Example: holdfast role unguard ads")]
+    Unguard(Guard),
+}
+
+/// Flags of `role guard` and `role unguard`.
+#[derive(Debug, Args)]
+pub(super) struct Guard {
+    /// The role
+    #[arg(value_parser = resource::role)]
+    role: Role,
+    #[command(flatten)]
+    mutation: Mutation,
 }
 
 /// Runs one.
@@ -23,16 +41,34 @@ pub(super) async fn run(
     output: Output,
     command: Command,
 ) -> Result<(), Failure> {
-    let Command::List(view) = command;
-    let look = async |client: &mut Client| {
-        let answer = client.get("/roles").await?;
-        Ok(list(answer["roles"].as_array().map_or(&[], Vec::as_slice)))
-    };
-    view.show(client, output, look).await
+    match &command {
+        Command::List(view) => {
+            let look = async |client: &mut Client| {
+                let answer = client.get("/roles").await?;
+                Ok(list(answer["roles"].as_array().map_or(&[], Vec::as_slice)))
+            };
+            view.show(client, output, look).await
+        }
+        Command::Guard(guard) | Command::Unguard(guard) => {
+            let is_guarded = matches!(command, Command::Guard(_));
+            let asked = json!({"role": guard.role.as_str(), "guarded": is_guarded});
+            let call = json!({"type": "GUARD_ROLE", "guard_role": asked});
+            guard.mutation.send(client, output, "/api/v1", &call, None).await
+        }
+    }
 }
 
-const HEADERS: [&str; 8] =
-    ["ROLE", "WEIGHT", "FRAMEWORKS", "RESERVED", "ALLOCATED", "OFFERED", "GUARANTEE", "LIMIT"];
+const HEADERS: [&str; 9] = [
+    "ROLE",
+    "WEIGHT",
+    "FRAMEWORKS",
+    "RESERVED",
+    "ALLOCATED",
+    "OFFERED",
+    "GUARANTEE",
+    "LIMIT",
+    "GUARDED",
+];
 
 fn list(roles: &[Value]) -> Listing {
     let cells = |role: &Value| {
@@ -45,6 +81,7 @@ fn list(roles: &[Value]) -> Listing {
             resource::summary(&role["offered"]),
             resource::summary(&role["quota"]["guarantee"]),
             limits(&role["quota"]["limit"]),
+            if role["guarded"] == true { "yes" } else { "no" }.to_owned(),
         ]
     };
     let rows = roles.iter().map(cells).collect();
@@ -68,7 +105,7 @@ mod tests {
         let role = json!({"name": "ads", "weight": 1.0, "frameworks": ["c-0001"],
             "reserved": {"disk": 100.0}, "allocated": {}, "offered": {"cpus": 1.5},
             "quota": {"limit": {"mem": 0.0}}});
-        let expected = ["ads", "1", "1", "disk:100", "", "cpus:1.5", "", "mem:0"];
+        let expected = ["ads", "1", "1", "disk:100", "", "cpus:1.5", "", "mem:0", "no"];
         assert_eq!(list(&[role]).rows[0], expected);
     }
 }

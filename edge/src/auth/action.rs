@@ -119,6 +119,8 @@ actions! {
     ManageServers "manage_servers" "servers" Whole;
     /// Replace the access control lists; an action of this program, not of Mesos.
     ManageAcls "manage_acls" "acls" Whole;
+    /// Put the owner guard on a role, or take it off; an action of this program, not of Mesos.
+    GuardRole "guard_roles" "roles" Roles;
 }
 
 /// Keys of Mesos for calls that this program does not have: their rules rule nothing.

@@ -377,6 +377,7 @@ fn verb(action: Action) -> &'static str {
         | Action::DeactivateAgent
         | Action::ReactivateAgent
         | Action::ManageServers
+        | Action::GuardRole
         | Action::ManageAcls => action.key(),
     }
 }

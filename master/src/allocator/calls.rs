@@ -14,6 +14,7 @@ use super::Allocator;
 use super::agent::{Agent, AgentIndex};
 use super::amounts::is_countable;
 use super::view::{AgentProfile, AgentResources, REFUSE_MAX, Standing};
+use crate::state::owners::GuardedRoles;
 
 /// What was offered of one agent to a framework in a role: an offer, without its id.
 #[derive(Debug, Clone, Copy)]
@@ -149,6 +150,13 @@ impl Allocator {
             for at in 0..self.agents.len() {
                 self.mark_stale(AgentIndex(at));
             }
+        }
+    }
+    /// Sets the roles in which frameworks are not offered what another principal made.
+    pub fn set_guarded_roles(&mut self, roles: GuardedRoles) {
+        self.books.guarded_roles = roles;
+        for at in 0..self.agents.len() {
+            self.ask_everything(AgentIndex(at));
         }
     }
     /// Sets the weight of a role in millionths; none is one.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use resources::id::FrameworkId;
+use resources::id::{FrameworkId, Principal};
 use resources::role::Role;
 
 use super::constraints::Constraints;
@@ -15,6 +15,7 @@ use super::view::{Capabilities, MinAllocatable, Settings};
 pub(super) struct Client {
     pub(super) framework_id: FrameworkId,
     pub(super) role: Role,
+    pub(super) principal: Option<Principal>,
     pub(super) capabilities: Capabilities,
     pub(super) min_allocatable: Option<MinAllocatable>,
     pub(super) constraints: Option<Constraints>,
@@ -69,6 +70,7 @@ impl Clients {
             self.places[client.0] = Some(Client {
                 framework_id: framework_id.clone(),
                 role: role.clone(),
+                principal: None,
                 capabilities: Capabilities::default(),
                 min_allocatable: None,
                 constraints: None,

@@ -98,6 +98,7 @@ impl Allocator {
             | Obstacle::Region
             | Obstacle::FlatRoles
             | Obstacle::Constraints
+            | Obstacle::Owner
             | Obstacle::Offered => Measure::Nothing,
         };
         finding

@@ -140,6 +140,7 @@ impl Allocator {
             || own.constraints.as_ref() != constraints
             || own.min_allocatable.as_ref() != minimum;
         own.is_subscribed = true;
+        own.principal.clone_from(&view.principal);
         own.capabilities = view.capabilities;
         own.constraints = constraints.cloned();
         let is_suppressed = view.suppressed.contains(role);

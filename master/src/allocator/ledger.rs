@@ -15,6 +15,7 @@ use super::clients::Clients;
 use super::drf::{NodeId, Tree};
 use super::few::Few;
 use super::quota::Quotas;
+use crate::state::owners::GuardedRoles;
 
 /// One agent's part of the sums.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -37,6 +38,7 @@ pub(super) struct Books {
     pub(super) tree: Tree,
     pub(super) quotas: Quotas,
     pub(super) clients: Clients,
+    pub(super) guarded_roles: GuardedRoles,
 }
 
 impl Books {

@@ -55,6 +55,7 @@ use self::frameworks::Framework;
 use self::ledger::Books;
 use self::quota::Quotas;
 pub use self::view::{Allocation, Part, Settings};
+use crate::state::owners::GuardedRoles;
 
 /// A new leader's wait for the agents it knows.
 #[derive(Debug, Clone, Copy)]
@@ -94,6 +95,7 @@ impl Allocator {
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         let books = Books {
+            guarded_roles: GuardedRoles::default(),
             kinds: Kinds::new(settings.excluded_from_fairness.clone()),
             tree: Tree::new(),
             quotas: Quotas::default(),

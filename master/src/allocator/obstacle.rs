@@ -34,6 +34,8 @@ pub enum Obstacle {
     Constraints,
     /// The framework has refused what is free.
     Refused,
+    /// Too little is free but what is guarded for other owners in its role.
+    Owner,
     /// Quota leaves too little of what is free.
     Quota,
     /// Too little is free.
@@ -57,6 +59,7 @@ impl Obstacle {
             Self::FlatRoles => "Subscribe in a role without a slash, or upgrade the agent",
             Self::Constraints => "Loosen the constraints with which the framework subscribed",
             Self::Refused => "Wait until the refusal ends, or have the framework revive its offers",
+            Self::Owner => "Subscribe as the owner, or end the guard: `holdfast role unguard`",
             Self::Quota => "Raise the limit of the role, or lower what others are guaranteed",
             Self::Resources => "Free something on the agent, or add agents",
             Self::Offered => "Have the framework answer its offers",
@@ -77,6 +80,7 @@ impl fmt::Display for Obstacle {
             Self::FlatRoles => "the agent knows no roles with a slash",
             Self::Constraints => "the framework wants agents with other attributes",
             Self::Refused => "the framework has refused what is free",
+            Self::Owner => "what is free is guarded for the principals that made it",
             Self::Quota => "quota leaves too little of what is free",
             Self::Resources => "too little is free",
             Self::Offered => "the framework has an offer of it already",

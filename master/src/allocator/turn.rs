@@ -15,6 +15,7 @@ use super::filters::Filters;
 use super::ledger::Books;
 use super::obstacle::Obstacle;
 use super::view::{Capabilities, Part, Settings, Standing};
+use crate::state::owners::GuardedRoles;
 
 /// The two passes of a run over its agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -246,7 +247,7 @@ impl<'a> Run<'a> {
         let client = self.books.clients.get(node).ok_or(Obstacle::Disconnected)?;
         // Frameworks with the same capabilities in the same role see the same.
         let alike = (self.books.tree.group_of(node), client.capabilities);
-        let is_ordinary = stage == Stage::Fairness && client.min_allocatable.is_none();
+        let mut is_ordinary = stage == Stage::Fairness && client.min_allocatable.is_none();
         if is_ordinary && turn.hopeless.contains(&alike) {
             return Err(Obstacle::Resources);
         }
@@ -265,6 +266,9 @@ impl<'a> Run<'a> {
         let mut candidate = agent.free.candidate(&client.role, client.capabilities, given);
         let mut is_all = agent.free.is_understood(client.capabilities);
         let mut too_little = Obstacle::Resources;
+        if let Some(own) = own_part(&self.books.guarded_roles, &candidate, client) {
+            (candidate, is_all, is_ordinary, too_little) = (own, false, false, Obstacle::Owner);
+        }
         if !self.books.quotas.is_empty() {
             let (quotas, kinds) = (&self.books.quotas, &mut self.books.kinds);
             let trimmed = match stage {
@@ -319,6 +323,13 @@ impl<'a> Run<'a> {
             self.withheld.push(index);
         }
     }
+}
+
+/// What a framework may use of a candidate, when some of it is guarded for other owners.
+fn own_part(guarded: &GuardedRoles, candidate: &Resources, client: &Client) -> Option<Resources> {
+    let may_use = |resource: &Resource| guarded.may_use(resource, client.principal.as_ref());
+    let is_all = guarded.is_empty() || candidate.iter().all(may_use);
+    (!is_all).then(|| candidate.filter(may_use))
 }
 
 /// Whether an agent may be offered to a framework at all (spec §8.3, step 2).

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId};
+use resources::id::{AgentId, FrameworkId, Principal};
 use resources::message::Attribute;
 use resources::quantity::Quantities;
 use resources::role::Role;
@@ -134,6 +134,8 @@ pub struct Capabilities {
 /// What a framework asks for: its info and the subscription's extras.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FrameworkView {
+    /// Whose it is, for the owner guard.
+    pub principal: Option<Principal>,
     /// Its roles.
     pub roles: BTreeSet<Role>,
     /// Those of them that it wants no offers for.

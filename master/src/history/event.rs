@@ -164,6 +164,7 @@ fn changed(state: &State, change: &Change, events: &mut Vec<Event>) {
         | Change::MachinesUp(_)
         | Change::WeightsUpdated(_)
         | Change::AclsReplaced
+        | Change::GuardUpdated(_)
         | Change::AlarmRaised(_) => {}
     }
 }

@@ -3,7 +3,6 @@
 //! the caller may do something. Must not know how lists are matched. Next: `audit.rs`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use axum::response::Response;
 use resources::id::Principal;
@@ -19,9 +18,6 @@ use crate::leader::View;
 use crate::policy;
 use crate::state::Rule;
 use crate::state::acls::AclUpdate;
-
-/// The feature level with which replicated lists came.
-const ACLS_LEVEL: u32 = 2;
 
 /// The lists in force and where they come from.
 #[derive(Serialize)]
@@ -72,12 +68,6 @@ pub(super) async fn write(app: &App, incoming: &mut Incoming) -> Result<Response
             "With these lists you may not replace them again: give yourself 'manage_acls', or set \
              them with ?force=true",
         ));
-    }
-    if app.handle.level() < ACLS_LEVEL {
-        return Err(Failure::Overloaded {
-            what: "the masters have not all said yet that they know these lists",
-            retry_after: Duration::from_secs(1),
-        });
     }
     let update = AclUpdate { text: acls.is_some().then(|| Text::new(text)) };
     let response = rules::set(app, incoming, Rule::Acls(update), permitted).await?;

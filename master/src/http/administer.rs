@@ -48,6 +48,7 @@ pub(super) async fn execute(
     options: Options,
     (agent_id, kind): (AgentId, CommandKind),
 ) -> Result<Response, Failure> {
+    app.check_level(kind.needs())?;
     let if_versions: BTreeMap<AgentId, u64> =
         options.if_version.map(|version| (agent_id.clone(), version)).into_iter().collect();
     if options.earnest == Earnest::DryRun {

@@ -65,6 +65,7 @@ mod usage;
 mod weights;
 
 use std::sync::Arc;
+use std::time::Duration;
 use std::time::Instant;
 
 use axum::response::Response;
@@ -134,6 +135,17 @@ impl App {
     fn source(&self, incoming: &Incoming, view: View, offers: Offers) -> Source {
         let principal = incoming.principal.clone();
         Source { view, offers, authorizer: self.config.authorizer.clone(), principal }
+    }
+
+    /// Whether a feature level is in force: during an upgrade it is not yet.
+    fn check_level(&self, level: u32) -> Result<(), Failure> {
+        if self.handle.level() >= level {
+            return Ok(());
+        }
+        Err(Failure::Overloaded {
+            what: "the masters have not all said yet that they know this feature",
+            retry_after: Duration::from_secs(1),
+        })
     }
 
     /// The state to answer a read from.

@@ -23,8 +23,8 @@ use super::picture::Picture;
 use super::redirect::Standing;
 use super::roles::Roles;
 use super::{
-    App, administer, answers, dump, events, execute, explain, process, quota, read, safeguard,
-    teardown, weights,
+    App, administer, answers, dump, events, execute, explain, process, quota, read, rules,
+    safeguard, teardown, weights,
 };
 use crate::leader::{Consistency, View};
 
@@ -151,6 +151,9 @@ async fn rule(app: &App, incoming: &Incoming, kind: Type, call: Call) -> Result<
         (Type::UpdateWeights, Call { update_weights: Some(asked), .. }) => {
             weights::update(app, incoming, &asked.weight_infos).await
         }
+        (Type::GuardRole, Call { guard_role: Some(asked), .. }) => {
+            rules::guard(app, incoming, &asked).await
+        }
         _ => Err(invalid("Expecting the member that 'type' names to be present")),
     }
 }
@@ -233,6 +236,7 @@ fn check(kind: Type, call: &Call) -> Result<(), Failure> {
         Type::SetQuota => expect(call.set_quota.is_some(), "set_quota"),
         Type::RemoveQuota => expect(call.remove_quota.is_some(), "remove_quota"),
         Type::UpdateWeights => expect(call.update_weights.is_some(), "update_weights"),
+        Type::GuardRole => expect(call.guard_role.is_some(), "guard_role"),
         Type::MarkAgentGone => expect(call.mark_agent_gone.is_some(), "mark_agent_gone"),
         Type::SafeguardVolumes => expect(call.safeguard_volumes.is_some(), "safeguard_volumes"),
         Type::DrainAgent => expect(call.drain_agent.is_some(), "drain_agent"),
@@ -274,6 +278,7 @@ fn kind_of(kind: Type) -> Kind {
         | Type::SetQuota
         | Type::RemoveQuota
         | Type::UpdateWeights
+        | Type::GuardRole
         | Type::UpdateMaintenanceSchedule
         | Type::StartMaintenance
         | Type::StopMaintenance => Kind::Rule,

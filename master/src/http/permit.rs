@@ -63,7 +63,7 @@ fn check(
     let creator = |volume: &Resource| -> Option<Option<Principal>> {
         let agent = state?.agent(agent_id)?;
         let stored = agent.total.find_volume(volume.reservation_role()?, volume.volume_id()?)?;
-        Some(stored.disk.as_ref()?.persistence.as_ref()?.principal.clone())
+        Some(stored.creator().cloned())
     };
     app.config.authorizer.operation(principal, operation, creator).map_err(Failure::from)
 }

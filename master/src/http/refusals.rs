@@ -21,6 +21,7 @@ use super::operator;
 use super::redirect::Standing;
 use crate::leader::Administration;
 use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, SourceAddr};
+use crate::state::level;
 use crate::state::limits::EDGE_REQUESTS_MAX;
 
 /// Shortest time between two commands of them.
@@ -99,7 +100,7 @@ pub(crate) async fn tell(app: Arc<App>) {
         tokio::time::sleep(TELL_INTERVAL).await;
         // What a follower refuses waits until it leads: only a leader has the log's ear.
         let Standing::Here(_) = app.gate.standing() else { continue };
-        if app.handle.level() < CommandKind::RECORD_REQUESTS_LEVEL {
+        if app.handle.level() < level::SECURITY {
             continue;
         }
         let Some(kind) = app.refusals.take() else { continue };

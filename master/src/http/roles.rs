@@ -37,6 +37,9 @@ pub(crate) struct RoleEntry<'a> {
     offered: Amounts,
     reserved: Amounts,
     frameworks: Vec<&'a FrameworkId>,
+    /// Ours, and only where it is so.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    guarded: bool,
     #[serde(skip)]
     in_use: Resources,
 }
@@ -132,6 +135,7 @@ impl<'a> RoleEntry<'a> {
             offered: held.offered.amounts(),
             reserved: held.reserved.amounts(),
             frameworks: held.frameworks,
+            guarded: state.guarded_roles().contains(role),
             in_use: held.in_use,
         }
     }
@@ -187,7 +191,7 @@ fn holdings<'a>(picture: &Picture<'a>) -> BTreeMap<Role, Holding<'a>> {
     }
     let state = &picture.view.state;
     let ruled = state.quotas().map(|(role, _)| role).chain(state.weights().map(|(role, _)| role));
-    ruled.for_each(|role| held.upwards(role, |_| {}));
+    ruled.chain(state.guarded_roles().iter()).for_each(|role| held.upwards(role, |_| {}));
     held.0
 }
 

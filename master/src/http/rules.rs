@@ -1,18 +1,20 @@
 //! The way of a rule for the whole cluster: form, then what its caller may do, then the leader.
-//! Answers 200 without a body (spec §5.2). Must not know which rule it is. Next: `quota.rs`,
-//! `weights.rs`.
+//! Answers 200 without a body (spec §5.2). Must not know what follows from a rule. Next:
+//! `quota.rs`, `weights.rs`.
 
 use axum::body::Body;
 use axum::response::Response;
+use proto::mesos::v1::master::call::GuardRole;
 use resources::role::Role;
 
 use super::error::{Failure, Refused};
 use super::incoming::Incoming;
 use super::options::{Earnest, Options};
 use super::{App, dry_run, execute};
-use crate::auth::Forbidden;
+use crate::auth::{Action, Forbidden};
 use crate::leader::{Request, Ruling};
 use crate::state::Rule;
+use crate::state::owners::GuardUpdate;
 
 /// Executes a rule that is permitted.
 pub(super) async fn set(
@@ -34,6 +36,7 @@ pub(super) async fn set(
         })?;
     }
     permitted?;
+    app.check_level(rule.needs())?;
     let (principal, source) = (incoming.principal.clone(), incoming.source.clone());
     let ruling = Ruling { principal, source, key: options.key, rule };
     if options.earnest == Earnest::DryRun {
@@ -42,6 +45,35 @@ pub(super) async fn set(
     execute::until_decided(app, incoming, || app.handle.rule(ruling.clone())).await?;
     // No data, so no content type.
     Ok(Response::new(Body::empty()))
+}
+
+/// GUARD_ROLE.
+pub(super) async fn guard(
+    app: &App,
+    incoming: &Incoming,
+    asked: &GuardRole,
+) -> Result<Response, Failure> {
+    let role = owner_role(&asked.role)?;
+    check_allowed(app, [&role])?;
+    let principal = incoming.principal.as_ref();
+    let permitted =
+        match app.config.authorizer.may(principal, Action::GuardRole, Some(role.as_str())) {
+            true => Ok(()),
+            false => Err(Forbidden::of(principal, "guard", &format!("role '{role}'"))),
+        };
+    let update = GuardUpdate { role, is_guarded: asked.guarded };
+    set(app, incoming, Rule::Guard(update), permitted).await
+}
+
+/// A role that something can be reserved for.
+pub(super) fn owner_role(name: &str) -> Result<Role, Failure> {
+    match Role::parse(name) {
+        Ok(role) if role == Role::star() => {
+            Err(Failure::bad_request("Nothing is reserved for role '*'"))
+        }
+        Ok(role) => Ok(role),
+        Err(invalid) => Err(Failure::bad_request(invalid.to_string())),
+    }
 }
 
 /// Whether roles are allowed at all (`--roles`).

@@ -30,12 +30,6 @@ pub(super) async fn call(
     if matches!(care, Care::Trash { .. }) {
         forced::check(app, incoming, std::slice::from_ref(&asked)).await?;
     }
-    if app.handle.level() < CommandKind::SAFEGUARD_LEVEL {
-        return Err(Failure::Overloaded {
-            what: "the masters have not all said yet that they know safeguards of volumes",
-            retry_after: Duration::from_secs(1),
-        });
-    }
     let (agent_id, operation) = asked;
     let kind =
         CommandKind::Safeguard { agent_id: agent_id.clone(), volumes: operation.consumed(), care };

@@ -113,6 +113,7 @@ impl Core {
             Change::QuotaUpdated(roles) => self.quota_updated(state, &roles),
             Change::QuotaSet(roles) => self.quota_set(state, &roles),
             Change::WeightsUpdated(roles) => self.weights_updated(state, &roles),
+            Change::GuardUpdated(_) => self.guard_updated(state),
             Change::MaintenanceScheduled(agents) => self.maintenance_scheduled(&agents),
             Change::ClusterFormed(_)
             | Change::AgentShutDown(_)

@@ -138,6 +138,7 @@ impl Counts {
             | Change::AgentShutDown(_)
             | Change::MachinesUp(_)
             | Change::AclsReplaced
+            | Change::GuardUpdated(_)
             | Change::AlarmRaised(_) => return,
         };
         *count += 1;

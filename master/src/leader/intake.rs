@@ -152,6 +152,7 @@ pub(super) fn noted(applied: AppliedBatch<Replica>) -> Event {
             | Change::MaintenanceScheduled(_)
             | Change::AgentShutDown(_)
             | Change::AclsReplaced
+            | Change::GuardUpdated(_)
             | Change::MachinesUp(_) => tracing::info!(index, "{change}"),
         }
     }

@@ -60,6 +60,11 @@ impl Core {
         actions
     }
 
+    pub(super) fn guard_updated(&mut self, state: &State) -> Vec<Action> {
+        let gone = self.offers.guard_updated(state);
+        self.rescinded(gone)
+    }
+
     pub(super) fn weights_updated(&mut self, state: &State, roles: &[Role]) -> Vec<Action> {
         let gone = self.offers.weights_updated(state, roles);
         self.rescinded(gone)

@@ -1,6 +1,6 @@
 //! The access control lists that hold for the whole cluster, once somebody has set them: they take
 //! the place of those that each master was started with. Must not know what they say: edges judge
-//! by them. Next: `audit.rs`.
+//! by them. Next: `owners.rs`.
 
 use std::fmt;
 

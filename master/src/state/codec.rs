@@ -12,7 +12,7 @@
 //!     (record)*, by the framework's own names
 //! the same of each removed framework that is kept, oldest first, with its number
 //! Tombstone (id, number)*, by id
-//! Quota*, Weight*, by role, Maintenance and Acls when there are any
+//! Quota*, Weight*, by role, Maintenance and Acls when there are any, Guarded*, by role
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
 //! Forgotten (work directory, id, last order)*, by work directory
 //! Alarm*
@@ -138,6 +138,7 @@ enum Row {
     Maintenance(Box<Maintenance>),
     Acls(Text),
     Forgotten { checkpoint_id: CheckpointId, forgotten: Forgotten },
+    Guarded(Role),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -294,6 +295,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(weights)
         .chain(maintenance)
         .chain(state.acls.clone().map(Row::Acls))
+        .chain(state.guarded_roles.iter().cloned().map(Row::Guarded))
         .chain(state.gone_agents().flat_map(gone_rows))
         .chain(forgotten)
         .chain(state.alarms().cloned().map(Row::Alarm))

@@ -30,6 +30,7 @@ pub use super::accept::Accept;
 pub use super::audit::{EdgeOutcome, EdgeRequest};
 pub use super::effect::{Change, Effect};
 pub use super::keys::IdempotencyKey;
+use super::level;
 pub use super::notice::{FeedbackState, Notice, OperationStatus};
 use super::presence::Away;
 use super::reconcile::{Choice, Held};
@@ -329,23 +330,16 @@ pub enum CommandKind {
 }
 
 impl CommandKind {
-    /// The feature level with which [`CommandKind::RecordRequests`] came.
-    pub const RECORD_REQUESTS_LEVEL: u32 = 2;
-    /// The feature level with which [`CommandKind::Safeguard`] came.
-    pub const SAFEGUARD_LEVEL: u32 = 3;
-
     /// The feature level with which this kind of command came: a kind that is new in a level names
     /// it here, so that it is not proposed before every master knows it.
     #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "all others were there from the start")]
     pub fn needs(&self) -> u32 {
-        if let Self::SetRule(rule) = self {
-            return rule.needs();
-        }
-        let is_of_safeguards = matches!(self, Self::Safeguard { .. } | Self::EmptyTrash { .. });
-        match matches!(self, Self::RecordRequests { .. }) {
-            true => Self::RECORD_REQUESTS_LEVEL,
-            false if is_of_safeguards => Self::SAFEGUARD_LEVEL,
-            false => 1,
+        match self {
+            Self::SetRule(rule) => rule.needs(),
+            Self::RecordRequests { .. } => level::SECURITY,
+            Self::Safeguard { .. } | Self::EmptyTrash { .. } => level::SAFEGUARDS,
+            _ => level::FIRST,
         }
     }
 }

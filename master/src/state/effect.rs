@@ -129,6 +129,8 @@ pub enum Change {
     WeightsUpdated(Vec<Role>),
     /// Other access control lists are in force.
     AclsReplaced,
+    /// Owners in a role are guarded from now on, or no longer.
+    GuardUpdated(Role),
     /// An operator must look.
     AlarmRaised(String),
 }
@@ -174,6 +176,7 @@ impl fmt::Display for Change {
             }
             Self::WeightsUpdated(roles) => write!(f, "weight of {} updated", names(roles)),
             Self::AclsReplaced => f.write_str("access control lists replaced"),
+            Self::GuardUpdated(role) => write!(f, "owner guard of {role} updated"),
             Self::AlarmRaised(text) => write!(f, "ALARM {text}"),
         }
     }

@@ -79,8 +79,10 @@ impl State {
             return void(VoidAccept::AGENT_ASTRAY);
         }
         let is_free = agent.free(&accept.offered).contains(&offered);
-        // What was thrown away since it was offered is used by nobody.
-        if !is_free || agent.have_no(Guard::Trashed, &accept.offered).is_err() {
+        // Since the offers were made, something may have been thrown away, or guarded for another.
+        let principal = framework.info.principal.as_ref();
+        let is_own = offered.iter().all(|one| self.guarded_roles.may_use(one, principal));
+        if !is_free || !is_own || agent.have_no(Guard::Trashed, &accept.offered).is_err() {
             return void(VoidAccept::OFFERS_GONE);
         }
         let mut judge = Judge {

@@ -5,7 +5,8 @@
 //! Reading order: [`command`], [`accept`], [`effect`], [`notice`] and [`rejection`] (what is asked
 //! and answered), `reading` (what can be looked up), [`agents`], [`usage`] (what of one is free),
 //! [`presence`], [`activation`] and [`gone`] (their lives), [`limits`], [`keys`] (repeats),
-//! [`rules`] ([`quota`], [`weights`], [`maintenance`], [`acls`]), [`audit`], [`safeguards`],
+//! [`rules`] ([`quota`], [`weights`], [`maintenance`], [`acls`], [`owners`]), [`level`], [`audit`],
+//! [`safeguards`],
 //! [`operations`], [`checks`], [`transactions`], [`dry_run`], [`explain`], [`reservations`],
 //! [`confirm`], [`reconcile`] (what a registration comes to), [`frameworks`], [`tasks`], `judge`
 //! (ACCEPT), `feedback` (what frameworks hear of operations), [`codec`] (snapshots).
@@ -35,10 +36,12 @@ pub mod frameworks;
 pub mod gone;
 mod judge;
 pub mod keys;
+pub mod level;
 pub mod limits;
 pub mod maintenance;
 pub mod notice;
 pub mod operations;
+pub mod owners;
 pub mod presence;
 pub mod quota;
 mod reading;
@@ -82,6 +85,7 @@ pub use self::judge::VoidAccept;
 use self::keys::{KeyName, KeyTable, Looked};
 pub use self::maintenance::Maintenance;
 pub use self::operations::{OperationRecord, OperationState};
+use self::owners::GuardedRoles;
 pub use self::presence::{Away, Presence};
 use self::rejection::Concern;
 pub use self::rejection::{ActivationRefusal, RegistrationRefusal, Rejection};
@@ -89,11 +93,8 @@ pub use self::rules::Rule;
 pub use self::tasks::{KillRequest, Task, TaskName};
 pub use self::transactions::{TransactionId, TransactionRecord, TransactionState};
 
-/// What `apply` does and how bytes look, as a number: raised by a command once every member
-/// knows how.
-pub const LEVEL: u32 = 3;
-/// The level of a new cluster, until its masters have met.
-const LEVEL_MIN: u32 = 1;
+/// The highest feature level that this program knows.
+pub const LEVEL: u32 = level::OWNERS;
 
 /// When and where in the log something happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,6 +148,7 @@ pub struct State {
     weights: PersistentMap<Role, Weight>,
     maintenance: Arc<Maintenance>,
     acls: Option<Text>,
+    guarded_roles: GuardedRoles,
 }
 
 /// A leader's first word.
@@ -185,7 +187,7 @@ impl Deref for Frozen {
 impl Default for State {
     fn default() -> Self {
         Self {
-            level: LEVEL_MIN,
+            level: level::FIRST,
             cluster_id: None,
             incarnation: Incarnation(1),
             is_restored: false,
@@ -214,6 +216,7 @@ impl Default for State {
             weights: PersistentMap::default(),
             maintenance: Arc::default(),
             acls: None,
+            guarded_roles: GuardedRoles::default(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! What operators rule for the whole cluster: quota and weights of roles, maintenance of machines,
-//! access control lists. Each is one command, checked early and again in `apply`. Must not know how
-//! offers follow. Next: `quota.rs`, `weights.rs`, `maintenance.rs`, `acls.rs`.
+//! access control lists, owner guards. Each is one command, checked early and again in `apply`.
+//! Must not know how offers follow. Next: `quota.rs`, `weights.rs`, `maintenance.rs`, `acls.rs`.
 
 use std::fmt;
 
@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::acls::AclUpdate;
 use super::command::{Effect, Response};
 use super::maintenance::MaintenanceUpdate;
+use super::owners::GuardUpdate;
 use super::quota::QuotaUpdate;
 use super::rejection::Rejection;
 use super::weights::WeightUpdate;
-use super::{Moment, State};
+use super::{Moment, State, level};
 
 /// A rule for the whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +26,8 @@ pub enum Rule {
     Maintenance(MaintenanceUpdate),
     /// Access control lists.
     Acls(AclUpdate),
+    /// The owner guard of a role.
+    Guard(GuardUpdate),
 }
 
 impl Rule {
@@ -32,8 +35,9 @@ impl Rule {
     #[must_use]
     pub const fn needs(&self) -> u32 {
         match self {
-            Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => 1,
-            Self::Acls(_) => 2,
+            Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => level::FIRST,
+            Self::Acls(_) => level::SECURITY,
+            Self::Guard(_) => level::OWNERS,
         }
     }
 
@@ -44,7 +48,7 @@ impl Rule {
     pub fn check_form(&self) -> Result<(), Rejection> {
         match self {
             Self::Quota(update) => update.check_form(),
-            Self::Weights(_) => Ok(()),
+            Self::Weights(_) | Self::Guard(_) => Ok(()),
             Self::Maintenance(update) => update.check_form(),
             Self::Acls(update) => update.check_form(),
         }
@@ -58,6 +62,7 @@ impl fmt::Display for Rule {
             Self::Weights(update) => update.fmt(f),
             Self::Maintenance(update) => update.fmt(f),
             Self::Acls(update) => update.fmt(f),
+            Self::Guard(update) => update.fmt(f),
         }
     }
 }
@@ -70,7 +75,7 @@ impl State {
     pub fn check_rule(&self, rule: &Rule) -> Result<(), Rejection> {
         match rule {
             Rule::Quota(update) => self.check_quota(update),
-            Rule::Weights(_) => Ok(()),
+            Rule::Weights(_) | Rule::Guard(_) => Ok(()),
             Rule::Maintenance(update) => self.check_maintenance(update),
             Rule::Acls(update) => update.check_form(),
         }
@@ -87,6 +92,7 @@ impl State {
             Rule::Weights(update) => self.set_weights(update),
             Rule::Maintenance(update) => self.set_maintenance(now, update),
             Rule::Acls(update) => self.set_acls(update),
+            Rule::Guard(update) => self.set_guard(update),
         };
         Ok((Response::Ruled, effects))
     }

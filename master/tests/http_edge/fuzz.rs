@@ -53,6 +53,7 @@ fn operator_calls() -> Vec<Value> {
             [{"role": "r", "limits": {"cpus": {"value": 3}}, "guarantees": {}}]}),
         ),
         ("SET_QUOTA", json!({"quota_request": {"role": "r", "guarantee": [cpus]}})),
+        ("GUARD_ROLE", json!({"role": "r", "guarded": true})),
         ("REMOVE_QUOTA", json!({"role": "r"})),
         ("UPDATE_WEIGHTS", json!({"weight_infos": [{"role": "r", "weight": 2.5}]})),
         (

@@ -58,9 +58,14 @@ fn acls() -> Value {
         acls[action] = json!([rule(key, &any, &any)]);
     }
     let of_roles = [("ads", "ads"), ("web", "web"), ("below", "ads/%")];
-    for action in
-        ["reserve_resources", "create_volumes", "resize_volumes", "update_quotas", "update_weights"]
-    {
+    for action in [
+        "reserve_resources",
+        "create_volumes",
+        "resize_volumes",
+        "update_quotas",
+        "update_weights",
+        "guard_roles",
+    ] {
         acls[action] = list("roles", &of_roles);
     }
     let own = [("ads", "ads"), ("web", "web")];
@@ -170,6 +175,8 @@ fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
         let weights = json!({"type": "UPDATE_WEIGHTS", "update_weights": {"weight_infos": weight}});
         add("UPDATE_WEIGHTS", object, v1(&weights));
         add("PUT /weights", object, to(Method::PUT, "/weights").json(&weight));
+        let guard = json!({"type": "GUARD_ROLE", "guard_role": {"role": role, "guarded": true}});
+        add("GUARD_ROLE", object, v1(&guard));
     }
     for owner in OWNERS {
         let kept = json!({"agent_id": {"value": agent_id}, "volumes": [volume(owner, "kept", 9.0)],
@@ -229,7 +236,7 @@ async fn picture(leader: &str) -> Vec<Value> {
     for path in ["/api/v1/agents", "/api/v1/operations", "/api/v1/servers"] {
         picture.push(json(leader, path).await.unwrap());
     }
-    for path in ["/quota", "/weights", "/maintenance/schedule", "/api/v1/acls"] {
+    for path in ["/quota", "/weights", "/roles", "/maintenance/schedule", "/api/v1/acls"] {
         let request = client().get(format!("http://{leader}{path}"));
         picture.push(send(request.basic_auth("all", Some("all"))).await.json());
     }

@@ -271,6 +271,7 @@ impl Play {
                     words.named.get("can").is_some_and(|all| all.split(',').any(|one| one == name))
                 };
                 let view = FrameworkView {
+                    principal: None,
                     roles: roles(words.plain[2]),
                     suppressed: roles(words.named.get("suppressed").unwrap_or(&"")),
                     capabilities: Capabilities {

@@ -15,7 +15,7 @@
 //! safeguard AGENT protect|unprotect|restore|trash LIST [for=SECONDS]
 //! empty AGENT OP ROLE/VOLUME until=SECONDS
 //! quota ROLE [guarantee=LIST] [limit=LIST] | ROLE … [force=yes] [prior=without|with]
-//! weigh ROLE:WEIGHT …
+//! weigh ROLE:WEIGHT … · guard ROLE · unguard ROLE
 //! maintain [MACHINE … from=NANOS [for=NANOS] | MACHINE … from=NANOS …] · down MACHINE … · up
 //! MACHINE …
 //! ```
@@ -41,6 +41,7 @@ use resources::time::Timestamp;
 
 use master::state::command::{Command, CommandKind, IdempotencyKey, SourceAddr};
 use master::state::maintenance::MaintenanceUpdate;
+use master::state::owners::GuardUpdate;
 use master::state::quota::{Prior, QuotaUpdate};
 use master::state::reconcile::{Choice, Held};
 use master::state::rules::Rule;
@@ -97,7 +98,7 @@ pub(crate) fn command(text: &str) -> Command {
         kind: match line.words[0] {
             "transact" => transaction(text),
             "accept" => schedulers::accept(text),
-            "quota" | "weigh" | "maintain" | "down" | "up" => {
+            "quota" | "weigh" | "guard" | "unguard" | "maintain" | "down" | "up" => {
                 CommandKind::SetRule(Box::new(rule(text)))
             }
             _ => agents::kind(&line)
@@ -143,6 +144,10 @@ fn windows(text: &str) -> Vec<Window> {
 pub(crate) fn rule(text: &str) -> Rule {
     let line = Line::new(text);
     match line.words[0] {
+        verb @ ("guard" | "unguard") => {
+            let role = Role::parse(line.words[1]).unwrap();
+            return Rule::Guard(GuardUpdate { role, is_guarded: verb == "guard" });
+        }
         "maintain" => return Rule::Maintenance(MaintenanceUpdate::Schedule(windows(text))),
         "down" => return Rule::Maintenance(MaintenanceUpdate::Start(machines(&line.words[1..]))),
         "up" => return Rule::Maintenance(MaintenanceUpdate::Stop(machines(&line.words[1..]))),

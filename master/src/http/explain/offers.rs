@@ -157,6 +157,7 @@ const fn check(obstacle: Obstacle) -> Check {
         Obstacle::Gpus | Obstacle::Region | Obstacle::FlatRoles => Check::Capability,
         Obstacle::Constraints => Check::Constraints,
         Obstacle::Refused => Check::Refusal,
+        Obstacle::Owner => Check::Owner,
         Obstacle::Quota => Check::Quota,
         Obstacle::Resources | Obstacle::Offered => Check::Resources,
     }

@@ -184,6 +184,7 @@ fn view(framework: &Framework, suppressed: &BTreeSet<Role>) -> FrameworkView {
     let min_allocatable = min_allocatable
         .map(|(role, alternatives)| (role.clone(), MinAllocatable(alternatives.clone())));
     FrameworkView {
+        principal: info.principal.clone(),
         roles: info.roles.clone(),
         suppressed: suppressed.clone(),
         capabilities: capabilities(info),

@@ -19,12 +19,27 @@ impl Offers {
         for (role, weight) in state.weights() {
             self.allocator.set_weight(role, Some(weight.millionths()));
         }
+        self.allocator.set_guarded_roles(state.guarded_roles().clone());
         let mut has_quota = false;
         for (role, quota) in state.quotas() {
             self.allocator.set_quota(role, quota);
             has_quota = true;
         }
         has_quota
+    }
+
+    /// GUARD_ROLE: offers go that hold what is another owner's from now on.
+    pub(in crate::leader) fn guard_updated(&mut self, state: &State) -> Vec<Offer> {
+        let guarded = state.guarded_roles();
+        self.allocator.set_guarded_roles(guarded.clone());
+        let is_allowed = |offer: &Offer| {
+            let framework = state.framework(&offer.framework_id);
+            let principal = framework.and_then(|framework| framework.info.principal.as_ref());
+            offer.resources.iter().all(|resource| guarded.may_use(resource, principal))
+        };
+        let going = self.outstanding.iter().filter(|(_, out)| !is_allowed(&out.offer));
+        let going: Vec<u64> = going.map(|(number, _)| *number).collect();
+        self.take_back(going)
     }
 
     /// UPDATE_QUOTA and REMOVE_QUOTA: offers of these roles go until they are within their

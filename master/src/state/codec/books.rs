@@ -131,6 +131,7 @@ impl Books {
             | Row::Maintenance(_)
             | Row::Acls(_)
             | Row::Alarm(_)
+            | Row::Guarded(_)
             | Row::End { .. } => return Ok(false),
         }
         Ok(true)

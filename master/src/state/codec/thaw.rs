@@ -111,7 +111,11 @@ impl Reader {
                 let is_taken = self.frameworks.take(&mut self.state, row)?;
                 is_taken.then_some(()).ok_or(out_of_place)?;
             }
-            row @ (Row::Quota(_) | Row::Weight { .. } | Row::Maintenance(_) | Row::Acls(_)) => {
+            row @ (Row::Quota(_)
+            | Row::Weight { .. }
+            | Row::Maintenance(_)
+            | Row::Acls(_)
+            | Row::Guarded(_)) => {
                 self.close()?;
                 self.rule(row);
             }
@@ -160,6 +164,7 @@ impl Reader {
             Row::Weight { role, weight } => self.state.weights.insert_mut(role, weight),
             Row::Maintenance(there) => self.state.maintenance = Arc::new(*there),
             Row::Acls(text) => self.state.acls = Some(text),
+            Row::Guarded(role) => self.state.guarded_roles.insert(role),
             Row::Head(_)
             | Row::Agent(_)
             | Row::Confirmed { .. }

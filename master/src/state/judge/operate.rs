@@ -67,6 +67,7 @@ impl Judge<'_> {
         }
         let possible = self.agent.has_room().and_then(|()| self.agent.as_stored(asked));
         let operation = possible.map_err(|rejection| rejection.to_string())?;
+        self.check_owner(&operation)?;
         self.remaining.apply(&operation).map_err(|short| short.to_string())?;
         let resized: Vec<Resource> = match &operation {
             Operation::Grow { .. } | Operation::Shrink { .. } => {
@@ -85,6 +86,16 @@ impl Judge<'_> {
             self.set_aside.add(made);
         }
         Ok(operation)
+    }
+
+    /// Another owner's shared volume is offered to be used, not to be destroyed.
+    fn check_owner(&self, operation: &Operation) -> Result<(), String> {
+        let Operation::Destroy { volumes } = operation else { return Ok(()) };
+        let principal = self.framework.info.principal.as_ref();
+        match volumes.iter().find(|one| self.state.guarded_roles.is_anothers(one, principal)) {
+            Some(volume) => Err(format!("{volume} is another principal's in a guarded role")),
+            None => Ok(()),
+        }
     }
 
     fn as_held(&self, made: Resource) -> Resource {

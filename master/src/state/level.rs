@@ -1,0 +1,11 @@
+//! Feature levels: what `apply` does and how bytes look, as a number. A command raises the level in
+//! force once every master knows it, and nothing of a higher one is proposed or recorded before.
+
+/// That of a new cluster, until its masters have met.
+pub const FIRST: u32 = 1;
+/// Replicated access control lists, and refused requests in the trail.
+pub const SECURITY: u32 = 2;
+/// Protected volumes, and the trash.
+pub const SAFEGUARDS: u32 = 3;
+/// The owner guard.
+pub const OWNERS: u32 = 4;
