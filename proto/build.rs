@@ -11,7 +11,7 @@ use tonic_prost_build::FileDescriptorSet;
 
 const PROTO_DIR: &str = "proto";
 /// Fields that stand in a box.
-const RARE: [&str; 7] = [
+const RARE: [&str; 9] = [
     ".mesos.v1.Resource.disk",
     ".mesos.v1.Offer.Operation.grow_volume",
     ".mesos.v1.Offer.Operation.shrink_volume",
@@ -19,6 +19,8 @@ const RARE: [&str; 7] = [
     ".mesos.v1.master.Call.shrink_volume",
     ".mesos.v1.master.Call.explain",
     ".mesos.v1.master.Call.safeguard_volumes",
+    ".mesos.v1.master.Call.guard_role",
+    ".mesos.v1.master.Call.renew_reservations",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -162,6 +162,11 @@ impl Resources {
     pub fn volumes(&self) -> impl Iterator<Item = &Resource> {
         self.held.starting_with(Key::VOLUMES).flat_map(|held| held.objects())
     }
+    /// What is reserved by `stack` or refines it and is of the kind of `like`, but for volumes. The
+    /// other resources cost nothing.
+    pub fn under(&self, stack: &Stack, like: &Resource) -> Vec<&Resource> {
+        self.held.starting_with(&Key::of_stack(like, stack)).map(|held| &held.resource).collect()
+    }
     /// Those whose top reservation is for `role`.
     #[must_use]
     pub fn reserved(&self, role: &Role) -> Self {

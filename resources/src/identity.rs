@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::encode::Encoder;
 use crate::id::VolumeId;
-use crate::resource::Resource;
+use crate::resource::{Reservation, Resource};
 use crate::role::Role;
 use crate::trie::TrieKey;
 use crate::value::Value;
@@ -43,6 +43,19 @@ impl Key {
     }
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
+    }
+    /// What the keys of all resources begin with that are of the kind of `like`, no volumes, and
+    /// have `stack` at the bottom of theirs.
+    pub(crate) fn of_stack(like: &Resource, stack: &[Reservation]) -> Vec<u8> {
+        let mut encoder = Encoder::new();
+        encoder.optional(None, volume_name);
+        encoder.text(&like.name);
+        encoder.kind(like.value.kind());
+        encoder.reservations(stack);
+        let mut bytes = encoder.finish();
+        // Without the end of the list, further reservations may follow.
+        bytes.pop();
+        bytes
     }
     /// What the keys of all volumes with this role and id begin with.
     pub(crate) fn of_volume(role: &Role, id: &VolumeId) -> Vec<u8> {

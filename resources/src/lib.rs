@@ -8,7 +8,7 @@
 //! [`task_rules`], [`capability`]; quotes in messages: [`brief`]), [`collection`] (key:
 //! `identity.rs`, `encode.rs`; hash: `digest.rs`), [`trie`] and [`persistent`] (the trees that
 //! all stands in), [`conversion`] (entries: `exchange.rs`), [`earlier`], [`conflict`],
-//! [`stable`] (names of reservations and volumes), [`parse`], [`quantity`], [`quota`],
+//! [`stable`] (names of reservations and volumes), [`lease`], [`parse`], [`quantity`], [`quota`],
 //! [`weight`], [`compatibility`], [`volume_path`], [`machine`], [`message`] (what master and
 //! agent tell each other).
 #![deny(
@@ -37,6 +37,7 @@ pub mod framework_rules;
 pub mod id;
 mod identity;
 pub mod kill_policy;
+pub mod lease;
 mod lenient;
 pub mod machine;
 pub mod message;

@@ -38,6 +38,7 @@ mod mutation;
 mod named;
 mod operation;
 mod output;
+mod purge;
 mod quota;
 mod recover;
 mod refusal;
@@ -121,6 +122,11 @@ enum Command {
     },
     /// Do several operations, on one or many agents: all of them, or none
     Apply(apply::Apply),
+    /// Destroy and unreserve all of a role, a framework or a label, also on agents that are away
+    Purge {
+        #[command(subcommand)]
+        command: purge::Command,
+    },
     /// Say why something does not come about: the first check that fails, agent by agent
     Explain {
         #[command(subcommand)]
@@ -292,6 +298,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         }
         Command::Volume { command } => volume::run(&mut client, output, principal, command).await,
         Command::Apply(apply) => apply::run(&mut client, output, apply).await,
+        Command::Purge { command } => purge::run(&mut client, output, command).await,
         Command::Explain { command } => explain::run(&mut client, output, principal, command).await,
         Command::Operation { command } => operation::run(&mut client, output, command).await,
         Command::Framework { command } => framework::run(&mut client, output, command).await,

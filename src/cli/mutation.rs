@@ -103,6 +103,26 @@ impl Mutation {
         self.send(client, output, "/api/v1", &call, version.if_version).await
     }
 
+    /// How long agents are waited for; none when they are not.
+    pub(super) fn patience(&self) -> Option<Duration> {
+        (self.wait == Wait::Checkpointed).then_some(self.timeout)
+    }
+
+    /// The call that POSTs `body` to `path` as these flags say.
+    pub(super) fn call<'a>(&self, path: &str, body: &'a Value) -> Mutating<'a> {
+        Mutating {
+            path: format!("{path}{}", self.query()),
+            body,
+            wait: self.patience().unwrap_or_default(),
+            key: match &self.key {
+                Some(key) => Key::Given(key.clone()),
+                None if self.dry_run => Key::None,
+                None => Key::Made(format!("cli-{:032x}", rand::random::<u128>())),
+            },
+            if_version: None,
+        }
+    }
+
     /// POSTs `body` to `path` and prints what came of it.
     pub(super) async fn send(
         &self,
@@ -112,17 +132,7 @@ impl Mutation {
         body: &Value,
         if_version: Option<u64>,
     ) -> Result<(), Failure> {
-        let call = Mutating {
-            path: format!("{path}{}", self.query()),
-            body,
-            wait: if self.wait == Wait::Checkpointed { self.timeout } else { Duration::ZERO },
-            key: match &self.key {
-                Some(key) => Key::Given(key.clone()),
-                None if self.dry_run => Key::None,
-                None => Key::Made(format!("cli-{:032x}", rand::random::<u128>())),
-            },
-            if_version,
-        };
+        let call = Mutating { if_version, ..self.call(path, body) };
         let is_long = self.wait == Wait::Checkpointed && !self.dry_run;
         let _progress = is_long.then(|| Progress::begin("waiting for the agent"));
         let accepted = client.execute(&call).await?;
@@ -157,6 +167,12 @@ impl Mutation {
             }
         }
     }
+}
+
+/// The dry run of a call, whatever the flags say.
+pub(super) fn trial<'a>(path: &str, body: &'a Value) -> Mutating<'a> {
+    let path = format!("{path}?dry_run=true");
+    Mutating { path, body, wait: Duration::ZERO, key: Key::None, if_version: None }
 }
 
 /// What would change by agent, or the checks that fail; a failure when there are any.

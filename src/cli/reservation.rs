@@ -1,16 +1,17 @@
-//! `holdfast reservation list|create|delete`.
+//! `holdfast reservation list|create|renew|delete`.
 
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use resources::id::Principal;
+use resources::lease::{TTL_LABEL, TTL_MIN};
 use resources::resource::{Label, Reservation, ReservationKind, Resource};
 use resources::role::Role;
 use serde_json::Value;
 
 use super::client::Client;
 use super::listing::{Listing, View};
-use super::mutation::{IfVersion, Mutation};
+use super::mutation::{self, IfVersion, Mutation};
 use super::output::{Output, text};
 use super::resource::{self, Held};
 use super::selection::{Fields, Labels};
@@ -36,6 +37,16 @@ pub(super) enum Command {
     #[command(after_help = "Example: holdfast reservation create --agent S0 --role ads \
                             --resources 'cpus:1;disk:1024'")]
     Create(Create),
+    /// Begin the time to live of a reservation anew
+    #[command(after_help = "Example: holdfast reservation renew rsv-3fa4")]
+    Renew {
+        /// Id of the reservation, or its first letters (see: reservation list)
+        id: String,
+        #[command(flatten)]
+        version: IfVersion,
+        #[command(flatten)]
+        mutation: Mutation,
+    },
     /// Give reserved resources back
     #[command(after_help = "Example: holdfast reservation delete --agent S0 --role ads \
                             --resources cpus:1")]
@@ -68,6 +79,17 @@ pub(super) struct Wanted {
     /// A label of the reservation; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = resource::label)]
     label: Vec<Label>,
+    /// Give it back after this time, unless it is renewed or holds a volume [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = ttl)]
+    ttl: Option<Label>,
+}
+
+/// A time to live as the label that asks for it.
+fn ttl(text: &str) -> Result<Label, String> {
+    if mutation::duration(text)? < TTL_MIN {
+        return Err(format!("expected {TTL_MIN:?} or more"));
+    }
+    Ok(Label { key: TTL_LABEL.into(), value: Some(text.into()) })
 }
 
 impl Wanted {
@@ -77,7 +99,7 @@ impl Wanted {
             kind: ReservationKind::Dynamic,
             role: self.role.clone(),
             principal: principal.map(Principal::new),
-            labels: resource::labels(&self.label),
+            labels: resource::labels(&[&self.label, self.ttl.as_slice()].concat()),
         };
         let wanted = resource::parse("--resources", &self.resources)?.into_iter();
         Ok(wanted.map(|wanted| wanted.push_reservation(reservation.clone())).collect())
@@ -131,6 +153,12 @@ pub(super) async fn run(
             let (version, kind) = (&create.version, "RESERVE_RESOURCES");
             create.mutation.execute(client, output, version, kind, body).await
         }
+        Command::Renew { id, version, mutation } => {
+            let (agent, held) = by_id(client, &id).await?;
+            let any: Vec<Value> = held.into_iter().take(1).map(|held| held.json).collect();
+            let body = resource::body(&agent, "resources", &any);
+            mutation.execute(client, output, &version, "RENEW_RESERVATIONS", body).await
+        }
         Command::Delete(delete) => {
             let (agent, held) = of_reservation(client, &delete).await?;
             let body = resource::body(&agent, "resources", &unwanted(&held, principal, &delete)?);
@@ -151,6 +179,11 @@ async fn of_reservation(
         let agent = agent::find(&agents, delete.agent.as_deref().unwrap_or_default())?;
         return Ok((agent::id(agent)?.to_owned(), resource::reserved(agent)?));
     };
+    by_id(client, id).await
+}
+
+/// The agent of a reservation, and what the reservation holds.
+async fn by_id(client: &mut Client, id: &str) -> Result<(String, Vec<Held>), Failure> {
     let all = client.list(PATH).await?;
     let fits = |long: &str, _: &Value| named::is_reservation(long, id);
     let entry = named::one("reservation", &all, "reservation_id", id, fits)?;
@@ -200,7 +233,7 @@ fn unwanted(
     resource::wire(&unwanted)
 }
 
-const HEADERS: [&str; 10] = [
+const HEADERS: [&str; 12] = [
     "ID",
     "AGENT",
     "ROLE",
@@ -211,6 +244,8 @@ const HEADERS: [&str; 10] = [
     "VOLUMES",
     "REFINES",
     "CONFIRMED",
+    "FRAMEWORK",
+    "EXPIRES IN",
 ];
 
 fn list(all: Vec<Value>) -> Result<Listing, Failure> {
@@ -228,6 +263,8 @@ fn list(all: Vec<Value>) -> Result<Listing, Failure> {
             volumes.collect::<Vec<_>>().join(" "),
             below(&entry["resources"][0])?,
             if entry["confirmed"] == true { "yes" } else { "no" }.to_owned(),
+            text(&entry["framework_id"]),
+            entry["expires_in"].as_f64().map(|left| format!("{left:.0}s")).unwrap_or_default(),
         ]);
     }
     Ok(Listing { headers: HEADERS.to_vec(), narrow: 6, rows, json: Value::Array(all) })

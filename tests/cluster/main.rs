@@ -29,6 +29,7 @@ mod lists;
 mod observed;
 mod operator;
 mod power_cut;
+mod purges;
 mod reconcile;
 mod recovery;
 mod redirects;

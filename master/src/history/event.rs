@@ -12,6 +12,7 @@ use resources::role::Role;
 
 use crate::state::command::{Change, Effect};
 use crate::state::operations::OperationState;
+use crate::state::tenure::leases::Warning;
 use crate::state::{Agent, Framework, State, Task};
 
 /// Something that happened.
@@ -41,6 +42,8 @@ pub enum Event {
     Lost(AgentId, Box<Resource>),
     /// A role has another quota, or none.
     QuotaUpdated(Role, Option<Box<Quota>>),
+    /// A reservation is given back soon, unless it is renewed.
+    Expiring(Box<Warning>),
 }
 
 /// What became of an operation's resources.
@@ -61,7 +64,7 @@ impl Event {
             | Self::FrameworkAdded(_)
             | Self::FrameworkUpdated(_)
             | Self::FrameworkRemoved(_) => 16,
-            Self::TaskAdded(..) | Self::TaskUpdated(..) | Self::Lost(..) => 4,
+            Self::TaskAdded(..) | Self::TaskUpdated(..) | Self::Lost(..) | Self::Expiring(_) => 4,
             Self::AgentRemoved(_)
             | Self::OperationUpdated(..)
             | Self::Converted(..)
@@ -148,6 +151,7 @@ fn changed(state: &State, change: &Change, events: &mut Vec<Event>) {
             let outline = state.last_framework(id).map(|framework| Arc::new(framework.outline()));
             events.extend(outline.map(Event::FrameworkRemoved));
         }
+        Change::LeaseExpiring(warning) => events.push(Event::Expiring(warning.clone())),
         Change::QuotaUpdated(roles) | Change::QuotaSet(roles) => {
             let quotas = roles.iter().map(|role| (role.clone(), state.quota(role).cloned()));
             let told =
@@ -164,6 +168,9 @@ fn changed(state: &State, change: &Change, events: &mut Vec<Event>) {
         | Change::MachinesUp(_)
         | Change::WeightsUpdated(_)
         | Change::AclsReplaced
+        | Change::PurgeStarted(..)
+        | Change::PurgeLeft(..)
+        | Change::PurgeCancelled(_)
         | Change::GuardUpdated(_)
         | Change::AlarmRaised(_) => {}
     }

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use resources::collection::Resources;
 use resources::form::ResourceForm;
-use resources::id::AgentId;
-use resources::resource::{DiskSourceKind, Label, Reservation, ReservationKind, Resource};
+use resources::id::{AgentId, FrameworkId};
+use resources::resource::{DiskSourceKind, Label, ReservationKind, Resource};
 use resources::stable::{VolumeKey, reservation_id};
+use resources::stack::Stack;
 use resources::time::Timestamp;
 use serde::Serialize;
 
@@ -28,6 +29,7 @@ const RESERVATION_FIELDS: &[&str] = &[
     "agent_id",
     "role",
     "principal",
+    "framework_id",
     "type",
     "hostname",
     "agent_state",
@@ -41,6 +43,7 @@ const VOLUME_FIELDS: &[&str] = &[
     "role",
     "id",
     "creator",
+    "framework_id",
     "hostname",
     "agent_state",
     "confirmed",
@@ -65,6 +68,10 @@ struct ReservationEntry {
     #[serde(rename = "type")]
     kind: &'static str,
     principal: Option<String>,
+    /// The framework that alone made it.
+    framework_id: Option<FrameworkId>,
+    /// With a time to live: seconds until that is over.
+    expires_in: Option<f64>,
     labels: Vec<Label>,
     /// Sums by name; a volume's disk counts, a shared one's once.
     quantities: BTreeMap<String, f64>,
@@ -87,6 +94,8 @@ struct VolumeEntry {
     role: String,
     reservation_id: String,
     creator: Option<String>,
+    /// The framework that created it.
+    framework_id: Option<FrameworkId>,
     /// Of its reservation.
     labels: Vec<Label>,
     size: f64,
@@ -110,9 +119,9 @@ pub(super) async fn reservations(
     incoming: &Incoming,
     consistency: Consistency,
 ) -> Result<Response, Failure> {
-    let entries = |viewer: &Viewer<'_>, agent: &Agent, _: Timestamp| -> Vec<ReservationEntry> {
+    let entries = |viewer: &Viewer<'_>, agent: &Agent, now: Timestamp| -> Vec<ReservationEntry> {
         let reservations = viewer.visible(&agent.total).by_reservation().into_iter();
-        reservations.map(|(stack, held)| reservation(agent, &stack, &held)).collect()
+        reservations.map(|(stack, held)| reservation(agent, &stack, &held, now)).collect()
     };
     list(app, incoming, consistency, RESERVATION_FIELDS, entries).await
 }
@@ -204,7 +213,7 @@ async fn list<E: Entry>(
     Ok(response)
 }
 
-fn reservation(agent: &Agent, stack: &[Reservation], held: &Resources) -> ReservationEntry {
+fn reservation(agent: &Agent, stack: &Stack, held: &Resources, now: Timestamp) -> ReservationEntry {
     let top = stack.last();
     let names = held.volumes().filter_map(|volume| VolumeKey::of(&agent.id, volume));
     ReservationEntry {
@@ -219,6 +228,8 @@ fn reservation(agent: &Agent, stack: &[Reservation], held: &Resources) -> Reserv
         },
         principal: top.and_then(|top| top.principal.as_ref()).map(ToString::to_string),
         labels: top.map(|top| top.labels.as_slice().to_vec()).unwrap_or_default(),
+        framework_id: agent.reserver(stack).cloned(),
+        expires_in: agent.lease(stack).map(|lease| lease.until.since(now).as_secs_f64()),
         quantities: sums(held),
         confirmed: agent.has_confirmed(held),
         volumes: names.map(|name| name.to_string()).collect(),
@@ -273,6 +284,7 @@ fn volume(agent: &Agent, held: &Resource, now: Timestamp) -> Option<VolumeEntry>
             .last()
             .map(|top| top.labels.as_slice().to_vec())
             .unwrap_or_default(),
+        framework_id: agent.maker(held).cloned(),
         size: held.value.as_scalar().unwrap_or_default().to_f64(),
         shared: held.shared,
         container_path: disk.volume.as_ref().map(|mount| mount.container_path.clone()),

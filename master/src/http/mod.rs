@@ -4,7 +4,8 @@
 //! `options.rs`, `permit.rs`, `execute.rs`, `room.rs`, `dry_run.rs`, `bulk.rs`, `offers.rs`,
 //! `usage.rs`, `picture.rs` (what a read shows), `operator.rs` with `answers.rs`, `events/mod.rs`
 //! (SUBSCRIBE) with `records.rs`, `explain.rs`, `legacy.rs`, `teardown.rs`, `administer.rs`,
-//! `safeguard.rs`, `rules.rs`, `quota.rs`, `weights.rs`, `maintenance.rs`, `transaction.rs`,
+//! `safeguard.rs`, `leases.rs`, `purges.rs`,
+//! `rules.rs`, `quota.rs`, `weights.rs`, `maintenance.rs`, `transaction.rs`,
 //! `scheduler/mod.rs`, `process.rs` (this process), `document.rs` (large answers), `dump.rs`,
 //! `read.rs` with `shapes.rs`, `roles.rs` and `about.rs`, `extension.rs`, `selection.rs`,
 //! `glance.rs`, `inventory.rs`, `acls.rs`, `refusals.rs`, `audit.rs`, `servers.rs` (the masters),
@@ -29,6 +30,7 @@ mod forced;
 mod glance;
 mod incoming;
 mod inventory;
+mod leases;
 mod legacy;
 pub(crate) mod line;
 mod maintenance;
@@ -40,6 +42,7 @@ mod options;
 mod permit;
 mod picture;
 mod process;
+mod purges;
 mod quota;
 mod read;
 mod reconcile;
@@ -251,37 +254,7 @@ async fn anywhere(app: &App, route: &Route, incoming: &Incoming) -> Result<Respo
         Route::AuditCheck => audit::verify(app, incoming).await,
         Route::Logging => process::toggle(app, incoming),
         Route::Files(endpoint) => process::files(app, incoming, *endpoint).await,
-        Route::Slaves
-        | Route::State
-        | Route::StateSummary
-        | Route::Overview
-        | Route::Frameworks
-        | Route::Tasks
-        | Route::Roles
-        | Route::Operator
-        | Route::Scheduler
-        | Route::Legacy(_)
-        | Route::Teardown
-        | Route::Servers
-        | Route::Members(_)
-        | Route::Snapshot
-        | Route::Agents
-        | Route::Agent(_)
-        | Route::Operations
-        | Route::Operation(_)
-        | Route::Transaction
-        | Route::Reconcile(_)
-        | Route::TransactionOf(_)
-        | Route::Reservations
-        | Route::Volumes
-        | Route::Quota
-        | Route::Weights
-        | Route::MaintenanceSchedule
-        | Route::MaintenanceStatus
-        | Route::Acls
-        | Route::Permission
-        | Route::Audit
-        | Route::Machine(_) => unreachable!("reach() sends these to the leader"),
+        _ => unreachable!("reach() sends these to the leader"),
     }
 }
 
@@ -309,8 +282,13 @@ async fn of_leader(app: &App, route: &Route, incoming: &mut Incoming) -> Result<
         | Route::Transaction
         | Route::Members(_)
         | Route::Machine(_)
+        | Route::CancelPurge(_)
         | Route::Reconcile(_) => write(app, route, incoming).await,
-        Route::Quota | Route::Weights | Route::MaintenanceSchedule | Route::Acls
+        Route::Quota
+        | Route::Weights
+        | Route::MaintenanceSchedule
+        | Route::Acls
+        | Route::Purges
             if !incoming.is_read() =>
         {
             write(app, route, incoming).await
@@ -334,6 +312,8 @@ async fn of_leader(app: &App, route: &Route, incoming: &mut Incoming) -> Result<
         | Route::MaintenanceSchedule
         | Route::Acls
         | Route::Permission
+        | Route::Purges
+        | Route::Purge(_)
         | Route::MaintenanceStatus => show(app, route, incoming).await,
         Route::Health
         | Route::Ready
@@ -391,6 +371,8 @@ async fn write(app: &App, route: &Route, incoming: &mut Incoming) -> Result<Resp
         Route::Members(call) => servers::change(app, incoming, *call).await,
         Route::Machine(way) => maintenance::write_machines(app, incoming, *way).await,
         Route::Reconcile(id) => reconcile::call(app, incoming, id).await,
+        Route::Purges => purges::start(app, incoming).await,
+        Route::CancelPurge(id) => purges::cancel(app, incoming, id).await,
         Route::Quota => quota::write(app, incoming).await,
         Route::Weights => weights::write(app, incoming).await,
         Route::Acls => acls::write(app, incoming).await,
@@ -416,6 +398,8 @@ fn of_state(
         Route::Operations => extension::operations(app, view, incoming),
         Route::Operation(id) => extension::operation(app, view, incoming, id),
         Route::TransactionOf(id) => transaction::entry(app, view, incoming, id),
+        Route::Purges => purges::list(app, &view.state, incoming),
+        Route::Purge(id) => purges::show(app, &view.state, incoming, id),
         Route::Quota => Ok(quota::read(picture)),
         Route::Weights => weights::read(picture, incoming),
         Route::Acls => acls::show(app, view, incoming),

@@ -23,7 +23,7 @@ use super::picture::Picture;
 use super::redirect::Standing;
 use super::roles::Roles;
 use super::{
-    App, administer, answers, dump, events, execute, explain, process, quota, read, rules,
+    App, administer, answers, dump, events, execute, explain, leases, process, quota, read, rules,
     safeguard, teardown, weights,
 };
 use crate::leader::{Consistency, View};
@@ -41,6 +41,8 @@ enum Kind {
     Agent,
     /// What stands between volumes and their end.
     Safeguard,
+    /// More time for reservations.
+    Renew,
     /// The stream of events.
     Subscribe,
     /// Why something is not done.
@@ -79,6 +81,10 @@ pub(crate) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response,
             Some(asked) => Box::pin(safeguard::call(app, incoming, *asked)).await,
             None => Err(invalid("Expecting 'safeguard_volumes' to be present")),
         },
+        Kind::Renew => match call.renew_reservations {
+            Some(asked) => Box::pin(leases::renew(app, incoming, *asked)).await,
+            None => Err(invalid("Expecting 'renew_reservations' to be present")),
+        },
         Kind::Subscribe => events::open(app, incoming, answer_as).await,
         Kind::Explain => match call.explain {
             Some(asked) => {
@@ -108,7 +114,7 @@ pub(super) fn is_read(kind: Type) -> bool {
 
 /// Whether a call of this type is a command about an agent that the log decides.
 pub(super) fn is_about_agents(kind: Type) -> bool {
-    matches!(kind_of(kind), Kind::Agent | Kind::Safeguard)
+    matches!(kind_of(kind), Kind::Agent | Kind::Safeguard | Kind::Renew)
 }
 
 /// Executes an operation on resources.
@@ -171,11 +177,14 @@ async fn admit(app: &App, incoming: &mut Incoming) -> Result<(), Failure> {
     }
     match decode(incoming).await.map(|(kind, _)| kind_of(kind)) {
         Ok(Kind::Read | Kind::Files) if is_stale => Ok(()),
-        Ok(Kind::Mutating | Kind::Teardown | Kind::Rule | Kind::Agent | Kind::Safeguard)
-            if standing == Standing::Nowhere =>
-        {
-            execute::admit(app, incoming).await
-        }
+        Ok(
+            Kind::Mutating
+            | Kind::Teardown
+            | Kind::Rule
+            | Kind::Agent
+            | Kind::Safeguard
+            | Kind::Renew,
+        ) if standing == Standing::Nowhere => execute::admit(app, incoming).await,
         Ok(_) | Err(_) => Err(app.not_here(incoming)),
     }
 }
@@ -286,6 +295,7 @@ fn kind_of(kind: Type) -> Kind {
             Kind::Agent
         }
         Type::SafeguardVolumes => Kind::Safeguard,
+        Type::RenewReservations => Kind::Renew,
         Type::ReserveResources
         | Type::UnreserveResources
         | Type::CreateVolumes

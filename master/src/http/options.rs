@@ -53,6 +53,17 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// Those of a call that is about no single agent.
+    pub(super) fn of_cluster(incoming: &Incoming) -> Result<Self, Failure> {
+        let options = Self::of(incoming)?;
+        match options.if_version {
+            None => Ok(options),
+            Some(_) => {
+                Err(Failure::bad_request("If-Match is about an agent, and this call is about none"))
+            }
+        }
+    }
+
     /// What the headers and the query say.
     pub(crate) fn of(incoming: &Incoming) -> Result<Self, Failure> {
         let query = incoming.query()?;

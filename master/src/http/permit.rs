@@ -10,10 +10,10 @@ use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::validate;
 
-use super::App;
 use super::error::{Failure, Refused};
 use super::incoming::Incoming;
 use super::options::Earnest;
+use super::{App, leases};
 use crate::leader::Consistency;
 use crate::state::Frozen;
 use crate::state::operations::name;
@@ -60,6 +60,7 @@ fn check(
     if earnest == Earnest::Real {
         well_formed(app, incoming, agent_id, operation)?;
     }
+    leases::check(app, operation)?;
     let creator = |volume: &Resource| -> Option<Option<Principal>> {
         let agent = state?.agent(agent_id)?;
         let stored = agent.total.find_volume(volume.reservation_role()?, volume.volume_id()?)?;

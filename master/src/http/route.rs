@@ -47,6 +47,9 @@ pub(crate) enum Route {
     TransactionOf(String),
     Reservations,
     Volumes,
+    Purges,
+    Purge(String),
+    CancelPurge(String),
     Quota,
     Weights,
     MaintenanceSchedule,
@@ -137,6 +140,7 @@ const EXACT: &[(&str, Route)] = &[
     ("api/v1/transaction", Route::Transaction),
     ("api/v1/reservations", Route::Reservations),
     ("api/v1/volumes", Route::Volumes),
+    ("api/v1/purges", Route::Purges),
     ("api/v1/acls", Route::Acls),
     ("api/v1/acls/may", Route::Permission),
     ("api/v1/audit", Route::Audit),
@@ -165,6 +169,8 @@ pub(crate) fn resolve(path: &str) -> Option<Route> {
         ["api", "v1", "agents", id] => return Some(Route::Agent((*id).to_owned())),
         ["api", "v1", "operations", id] => return Some(Route::Operation((*id).to_owned())),
         ["api", "v1", "transactions", id] => return Some(Route::TransactionOf((*id).to_owned())),
+        ["api", "v1", "purges", id] => return Some(Route::Purge((*id).to_owned())),
+        ["api", "v1", "purges", id, "cancel"] => return Some(Route::CancelPurge((*id).to_owned())),
         ["api", "v1", "agents", id, "reconcile"] => {
             return Some(Route::Reconcile((*id).to_owned()));
         }
@@ -222,6 +228,9 @@ impl Route {
             | Self::MaintenanceSchedule
             | Self::Acls
             | Self::Permission
+            | Self::Purges
+            | Self::Purge(_)
+            | Self::CancelPurge(_)
             | Self::Machine(_) => Some(Realm::Readwrite),
             Self::Scheduler => Some(Realm::Scheduler),
         }
@@ -271,6 +280,9 @@ impl Route {
             | Self::Acls
             | Self::Permission
             | Self::Audit
+            | Self::Purges
+            | Self::Purge(_)
+            | Self::CancelPurge(_)
             | Self::Machine(_) => Reach::Leader,
         }
     }
@@ -314,6 +326,7 @@ impl Route {
             | Self::Permission
             | Self::Audit
             | Self::AuditCheck
+            | Self::Purge(_)
             | Self::MaintenanceStatus => READ,
             Self::Operator
             | Self::Scheduler
@@ -322,8 +335,9 @@ impl Route {
             | Self::Transaction
             | Self::Reconcile(_)
             | Self::Machine(_)
+            | Self::CancelPurge(_)
             | Self::Members(_) => &[Method::POST],
-            Self::MaintenanceSchedule => &[Method::GET, Method::HEAD, Method::POST],
+            Self::MaintenanceSchedule | Self::Purges => &[Method::GET, Method::HEAD, Method::POST],
             Self::Quota => &[Method::GET, Method::HEAD, Method::POST, Method::DELETE],
             Self::Weights => &[Method::GET, Method::HEAD, Method::PUT],
             Self::Acls => &[Method::GET, Method::HEAD, Method::PUT, Method::POST],

@@ -23,12 +23,7 @@ pub(super) async fn set(
     rule: Rule,
     permitted: Result<(), Forbidden>,
 ) -> Result<Response, Failure> {
-    let options = Options::of(incoming)?;
-    if options.if_version.is_some() {
-        return Err(Failure::bad_request(
-            "If-Match is about an agent, and this call is about none",
-        ));
-    }
+    let options = Options::of_cluster(incoming)?;
     // A dry run names the checks that fail, those of form among them.
     if options.earnest == Earnest::Real {
         rule.check_form().map_err(|rejection| {

@@ -1,6 +1,6 @@
 //! SAFEGUARD_VOLUMES (contract, extensions): whoever may destroy a volume may protect it from that,
 //! throw it away for a while instead, and take both back. Must not know what follows from it.
-//! Next: `transaction.rs`.
+//! Next: `leases.rs`.
 
 use std::time::Duration;
 

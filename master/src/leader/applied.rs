@@ -126,6 +126,10 @@ impl Core {
             | Change::FrameworkDisconnected(_)
             | Change::TaskAdded(..)
             | Change::AclsReplaced
+            | Change::LeaseExpiring(_)
+            | Change::PurgeStarted(..)
+            | Change::PurgeLeft(..)
+            | Change::PurgeCancelled(_)
             | Change::AlarmRaised(_) => Vec::new(),
         }
     }

@@ -182,6 +182,7 @@ impl Core {
                 Ok(Granted::Transaction(accepted))
             }
             Response::Ruled => Ok(Granted::Rule),
+            Response::Purging { purge_id } => Ok(Granted::Purge(purge_id)),
             Response::Rejected(rejection) => Err(Refusal::Rejected(rejection)),
             Response::Done => Ok(Granted::Nothing),
             Response::Registered { .. } | Response::Subscribed { .. } | Response::Judged { .. } => {

@@ -28,12 +28,12 @@ use super::inverse::Inverse;
 use super::liveness::Liveness;
 pub use super::liveness::{Rate, Removal, Share};
 use super::offers::Offers;
+use super::reclaiming::Reclaimer;
 use super::request::NotSettled;
 use super::scheduler::{InverseAnswer, Offer, SchedulerEvent};
 pub use super::sessions::Pings;
 use super::sessions::Sessions;
 use super::tasks::Tasks;
-use super::trash::Trash;
 use crate::state::State;
 use crate::state::command::{CommandKind, Notice};
 
@@ -66,7 +66,7 @@ pub struct Core {
     pub(super) sessions: Sessions,
     pub(super) liveness: Liveness,
     sweeper: Sweeper,
-    trash: Trash,
+    reclaimer: Reclaimer,
     /// Agents that leave, until all that they said is in the log.
     pub(super) leaving: BTreeMap<AgentId, SessionId>,
     pub(super) frameworks: Frameworks,
@@ -124,7 +124,7 @@ impl Core {
                 settings.agent_reregister_timeout,
             ),
             sweeper: Sweeper::new(settings.forgetting),
-            trash: Trash::default(),
+            reclaimer: Reclaimer::default(),
             leaving: BTreeMap::new(),
             frameworks: Frameworks::new(settings.agent_reregister_timeout),
             offers: Offers::new(settings.allocator, settings.offer_timeout),
@@ -256,7 +256,7 @@ impl Core {
         self.frameworks.inherit(state);
         self.liveness.take_office(office.clock);
         self.sweeper.take_office();
-        self.trash.take_office();
+        self.reclaimer.take_office();
         let wall = office.wall;
         self.office = Some(office);
         if state.cluster_id().is_none() {
@@ -344,7 +344,7 @@ impl Core {
         let sessions = &self.sessions;
         actions.extend(self.liveness.tick(state, |id| sessions.is_live(id), now));
         actions.extend(self.sweeper.tick(state, now, self.wall(now)));
-        actions.extend(self.trash.tick(state, now));
+        actions.extend(self.reclaimer.tick(state, now));
         actions.extend(self.frameworks.beat(now));
         actions.extend(self.frameworks.tick(state, now));
         let expired = self.offers.expired(now);

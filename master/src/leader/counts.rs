@@ -139,6 +139,10 @@ impl Counts {
             | Change::MachinesUp(_)
             | Change::AclsReplaced
             | Change::GuardUpdated(_)
+            | Change::LeaseExpiring(_)
+            | Change::PurgeStarted(..)
+            | Change::PurgeLeft(..)
+            | Change::PurgeCancelled(_)
             | Change::AlarmRaised(_) => return,
         };
         *count += 1;

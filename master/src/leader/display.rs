@@ -26,6 +26,9 @@ impl fmt::Display for Action {
                 let mut versions = accepted.versions.iter();
                 versions.try_for_each(|(id, version)| write!(f, " {id} version {version}"))
             }
+            Self::Answer(call_id, Ok(Granted::Purge(id))) => {
+                write!(f, "answer {call_id} purge {id}")
+            }
             Self::Answer(call_id, Ok(Granted::Nothing)) => write!(f, "answer {call_id} done"),
             Self::Answer(call_id, Err(refusal)) => write!(f, "answer {call_id} {refusal}"),
             Self::AnswerWait(waiter_id, answer) => match &**answer {
@@ -167,6 +170,7 @@ impl fmt::Display for Proposal {
             Self::EmptyTrash { agent_id, volume: (role, id), until: _ } => {
                 write!(f, "empty-trash {agent_id} {role}/{id}")
             }
+            Self::Reclaim { agent_id } => write!(f, "reclaim {agent_id}"),
             Self::Administer(administration) => administration.kind.fmt(f),
             Self::Plain { kind, .. } => kind.fmt(f),
             Self::Confirm { agent_id, upto, exceptions } => {

@@ -121,6 +121,11 @@ pub enum Proposal {
         /// The time that is over.
         until: Timestamp,
     },
+    /// Do what leases and purges ask for, under a fresh name.
+    Reclaim {
+        /// Where.
+        agent_id: AgentId,
+    },
     /// Carry out an operator's command that needs no name of a leader.
     Administer(Box<Administration>),
     /// A command that needs no name of a leader.

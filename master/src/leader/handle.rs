@@ -154,7 +154,7 @@ impl Handle {
     pub async fn execute(&self, call: Call) -> Result<Accepted, Refusal> {
         match self.request(Request::Operate(call)).await? {
             Granted::Operation(accepted) => Ok(accepted),
-            Granted::Transaction(_) | Granted::Rule | Granted::Nothing => {
+            Granted::Transaction(_) | Granted::Rule | Granted::Purge(_) | Granted::Nothing => {
                 unreachable!("an operation is granted as one")
             }
         }
@@ -167,7 +167,7 @@ impl Handle {
     pub async fn transact(&self, transaction: Transaction) -> Result<TransactionAccepted, Refusal> {
         match self.request(Request::Transact(transaction)).await? {
             Granted::Transaction(accepted) => Ok(accepted),
-            Granted::Operation(_) | Granted::Rule | Granted::Nothing => {
+            Granted::Operation(_) | Granted::Rule | Granted::Purge(_) | Granted::Nothing => {
                 unreachable!("a transaction is granted as one")
             }
         }
@@ -180,7 +180,10 @@ impl Handle {
     pub async fn rule(&self, ruling: Ruling) -> Result<(), Refusal> {
         match self.request(Request::Rule(ruling)).await? {
             Granted::Rule => Ok(()),
-            Granted::Operation(_) | Granted::Transaction(_) | Granted::Nothing => {
+            Granted::Operation(_)
+            | Granted::Transaction(_)
+            | Granted::Purge(_)
+            | Granted::Nothing => {
                 unreachable!("a rule is granted as one")
             }
         }
@@ -190,10 +193,10 @@ impl Handle {
     ///
     /// # Errors
     /// When the state says no, or there is no consensus.
-    pub async fn administer(&self, administration: Administration) -> Result<(), Refusal> {
+    pub async fn administer(&self, administration: Administration) -> Result<Granted, Refusal> {
         let ask = |reply| Inbox::Administer(Box::new(administration), reply);
         let answer = self.ask_leader(ask).await;
-        answer.unwrap_or_else(|failure| Err(Refusal::Propose(failure))).map(|_| ())
+        answer.unwrap_or_else(|failure| Err(Refusal::Propose(failure)))
     }
 
     async fn request(&self, request: Request) -> Result<Granted, Refusal> {

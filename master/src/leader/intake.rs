@@ -152,6 +152,10 @@ pub(super) fn noted(applied: AppliedBatch<Replica>) -> Event {
             | Change::MaintenanceScheduled(_)
             | Change::AgentShutDown(_)
             | Change::AclsReplaced
+            | Change::LeaseExpiring(_)
+            | Change::PurgeStarted(..)
+            | Change::PurgeLeft(..)
+            | Change::PurgeCancelled(_)
             | Change::GuardUpdated(_)
             | Change::MachinesUp(_) => tracing::info!(index, "{change}"),
         }

@@ -7,7 +7,7 @@
 //! `decided.rs`, `applied.rs`, `agents.rs`, `rules.rs`, `calls.rs`, `explaining.rs`,
 //! `subscribing.rs`, `scheduling.rs`, `accepting.rs`, `answers.rs`, and what they keep:
 //! `sessions.rs`, `liveness.rs`, `frameworks.rs`, `offers.rs`, `inverse.rs`, `tasks.rs`,
-//! `feedback.rs`, `trash.rs`, `counts.rs`; `messages.rs`, `constraints.rs`, `display.rs`; then the
+//! `feedback.rs`, `reclaiming.rs`, `counts.rs`; `messages.rs`, `constraints.rs`, `display.rs`; then the
 //! shell: `intake.rs`, `turn.rs`, `office.rs`, `clock.rs`, `propose.rs` (times, ids, batches),
 //! `outbox.rs`, `streams.rs`, `waiting.rs`.
 
@@ -38,6 +38,7 @@ mod office;
 mod outbox;
 mod propose;
 mod reading;
+mod reclaiming;
 pub mod request;
 mod rules;
 pub mod scheduler;
@@ -48,7 +49,6 @@ mod subscribing;
 mod tasks;
 #[cfg(test)]
 mod tests;
-mod trash;
 mod turn;
 mod view;
 mod waiting;
@@ -82,7 +82,7 @@ pub(crate) use self::handle::Session;
 pub use self::members::MemberChange;
 pub(crate) use self::outbox::Fenced;
 pub use self::request::{
-    Accepted, Administration, Call, NotSettled, ProposeFailure, Refusal, Request, Ruling,
+    Accepted, Administration, Call, Granted, NotSettled, ProposeFailure, Refusal, Request, Ruling,
     Transaction, TransactionAccepted,
 };
 pub use self::view::{AgentView, Consistency, Leadership, MasterIdentity, ReadFailure, View};

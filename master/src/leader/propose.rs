@@ -243,6 +243,9 @@ fn stamp(
             let operation_id = fresh_name(office);
             (None, own.clone(), CommandKind::EmptyTrash { agent_id, operation_id, volume, until })
         }
+        Proposal::Reclaim { agent_id } => {
+            (None, own.clone(), CommandKind::Reclaim { agent_id, name: fresh_name(office) })
+        }
         Proposal::Administer(administration) => {
             let Administration { principal, source, key, if_versions, kind } = *administration;
             return (Command { principal, source, key, if_versions, kind }, None);

@@ -20,6 +20,7 @@ use crate::state::command::{CommandKind, IdempotencyKey, SourceAddr};
 use crate::state::dry_run::{Asked, DryRun, FailedCheck, Together};
 use crate::state::rejection::Rejection;
 use crate::state::rules::Rule;
+use crate::state::tenure::purges::PurgeId;
 use crate::state::transactions::TransactionId;
 
 /// A mutating call that passed form and authorisation.
@@ -123,6 +124,8 @@ pub enum Granted {
     Transaction(TransactionAccepted),
     /// The rule holds.
     Rule,
+    /// The purge has begun.
+    Purge(PurgeId),
     /// It is done, and there is nothing to tell.
     Nothing,
 }

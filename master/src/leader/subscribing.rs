@@ -91,6 +91,7 @@ impl Core {
             Response::Rejected(_)
             | Response::Done
             | Response::Ruled
+            | Response::Purging { .. }
             | Response::Registered { .. }
             | Response::Accepted { .. }
             | Response::Transacted { .. }

@@ -90,6 +90,7 @@ fn operation(state: &State, event: &Event) -> Option<Arc<OperationRecord>> {
         | Event::FrameworkUpdated(_)
         | Event::FrameworkRemoved(_)
         | Event::Lost(..)
+        | Event::Expiring(_)
         | Event::QuotaUpdated(..) => None,
     }
 }

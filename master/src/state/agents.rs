@@ -25,6 +25,7 @@ use super::reconcile::{Comparison, Held, Naming, Reregistered, compare, surplus}
 use super::rejection::{RegistrationRefusal, Rejection};
 use super::safeguards::{Safeguard, VolumeName};
 use super::tasks::{Executor, TaskName, once_per_agent};
+use super::tenure::Tenure;
 use super::{Moment, State};
 
 /// An agent on record. `total = fold(confirmed, pending)` always.
@@ -73,6 +74,8 @@ pub struct Agent {
     pub unavailable: Vec<Resource>,
     /// Volumes that are not destroyed like others.
     pub(super) safeguards: PersistentMap<VolumeName, Safeguard>,
+    /// On which terms its reservations and volumes are held.
+    pub(super) tenure: Tenure,
     /// What tasks that have not ended and executors use; a shared volume has a share for each.
     pub used: Resources,
     /// The same by framework and role.
@@ -171,6 +174,7 @@ impl Agent {
             adopts: None,
             unavailable: registration.unavailable.clone(),
             safeguards: PersistentMap::default(),
+            tenure: Tenure::default(),
             used: Resources::new(),
             used_by: PersistentMap::default(),
             tasks: PersistentMap::default(),

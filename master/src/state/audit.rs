@@ -62,6 +62,9 @@ impl CommandKind {
             Self::RegisterAgent(_)
             | Self::Operate { .. }
             | Self::Safeguard { .. }
+            | Self::Renew { .. }
+            | Self::Purge { .. }
+            | Self::CancelPurge { .. }
             | Self::Transact { .. }
             | Self::Reconcile { .. }
             | Self::Subscribe { .. }
@@ -94,6 +97,7 @@ impl CommandKind {
             | Self::Forget { .. }
             | Self::CompleteDrain { .. }
             | Self::EmptyTrash { .. }
+            | Self::Reclaim { .. }
             | Self::RaiseAlarm { .. } => false,
         }
     }

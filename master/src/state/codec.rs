@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! Head (version, level, cluster, clock, counters)
-//! per agent, by id:  Agent · Confirmed (resource, count)* · Pending (record)* · Executor*
+//! per agent, by id:  Agent · Confirmed (resource, count)* · Pending (record)* · Executor* · Tenure*
 //! Settled (number, record)*, oldest first
 //! Transaction*, by id
 //! Key*, oldest first
@@ -13,6 +13,7 @@
 //! the same of each removed framework that is kept, oldest first, with its number
 //! Tombstone (id, number)*, by id
 //! Quota*, Weight*, by role, Maintenance and Acls when there are any, Guarded*, by role
+//! Purge*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
 //! Forgotten (work directory, id, last order)*, by work directory
 //! Alarm*
@@ -20,6 +21,7 @@
 //! ```
 
 mod books;
+mod terms;
 mod thaw;
 
 use std::collections::BTreeMap;
@@ -49,10 +51,12 @@ use super::presence::Presence;
 use super::reconcile::Held;
 use super::safeguards::{Safeguard, VolumeName};
 use super::tasks::{Executor, Task};
+use super::tenure::purges::Purge;
 use super::transactions::TransactionRecord;
 use super::{Alarm, Announcement, Frozen, LEVEL, State};
 
 use self::books::FrameworkRow;
+use self::terms::TenureRow;
 pub use self::thaw::thaw;
 
 /// Largest chunk. Rows are far smaller, because commands are bounded.
@@ -139,6 +143,8 @@ enum Row {
     Acls(Text),
     Forgotten { checkpoint_id: CheckpointId, forgotten: Forgotten },
     Guarded(Role),
+    Tenure(Box<TenureRow>),
+    Purge(Box<Purge>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -296,6 +302,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(maintenance)
         .chain(state.acls.clone().map(Row::Acls))
         .chain(state.guarded_roles.iter().cloned().map(Row::Guarded))
+        .chain(state.purges().map(|purge| Row::Purge(Box::new(purge.clone()))))
         .chain(state.gone_agents().flat_map(gone_rows))
         .chain(forgotten)
         .chain(state.alarms().cloned().map(Row::Alarm))
@@ -326,7 +333,11 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
         .map(|(resource, count)| Row::Confirmed { resource: Box::new(resource.clone()), count });
     let pending = agent.pending.values().map(|record| Row::Pending(Box::new((**record).clone())));
     let executors = agent.executors.values().map(|e| Row::Executor(Box::new((**e).clone())));
-    std::iter::once(Row::Agent(Box::new(row))).chain(confirmed).chain(pending).chain(executors)
+    std::iter::once(Row::Agent(Box::new(row)))
+        .chain(confirmed)
+        .chain(pending)
+        .chain(executors)
+        .chain(terms::rows(&agent.tenure).map(|row| Row::Tenure(Box::new(row))))
 }
 
 fn gone_rows(gone: &Gone) -> impl Iterator<Item = Row> + '_ {

@@ -37,6 +37,7 @@ use super::reconcile::{Choice, Held};
 pub use super::rejection::{RegistrationRefusal, Rejection};
 use super::rules::Rule;
 use super::safeguards::{Care, VolumeName};
+use super::tenure::purges::{PurgeId, Scope};
 use super::transactions::{Member, TransactionId};
 
 /// Where a command came from: `address:port` of the caller, or the name of this program's part.
@@ -115,6 +116,30 @@ pub enum CommandKind {
         volume: VolumeName,
         /// Only while it is this time that is over.
         until: Timestamp,
+    },
+    /// Begin the time to live of reservations anew.
+    Renew {
+        /// Where.
+        agent_id: AgentId,
+        /// Anything of each; amounts do not count.
+        resources: Vec<Resource>,
+    },
+    /// Destroy and unreserve everything that is there now of a scope, as soon as each can be.
+    Purge {
+        /// What.
+        scope: Scope,
+    },
+    /// Stop a purge.
+    CancelPurge {
+        /// Which.
+        purge_id: PurgeId,
+    },
+    /// Do what leases and purges ask for on an agent by now.
+    Reclaim {
+        /// Where.
+        agent_id: AgentId,
+        /// A fresh name, after which its operations are named.
+        name: OperationId,
     },
     /// Run several operations on one or many agents, all or none.
     Transact {
@@ -339,6 +364,10 @@ impl CommandKind {
             Self::SetRule(rule) => rule.needs(),
             Self::RecordRequests { .. } => level::SECURITY,
             Self::Safeguard { .. } | Self::EmptyTrash { .. } => level::SAFEGUARDS,
+            Self::Renew { .. }
+            | Self::Purge { .. }
+            | Self::CancelPurge { .. }
+            | Self::Reclaim { .. } => level::TENURE,
             _ => level::FIRST,
         }
     }

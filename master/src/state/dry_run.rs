@@ -201,7 +201,7 @@ impl State {
     fn trial<'a>(&self, principal: Option<&'a Principal>) -> Stamp<'a> {
         // Nothing of a trial stays, so that it needs no place in the log.
         let now = Moment { index: LogIndex(0), clock: self.clock, wall: self.clock };
-        Stamp { now, principal, transaction_id: None, framework: None }
+        Stamp { now, level: self.level, principal, transaction_id: None, framework: None }
     }
 }
 

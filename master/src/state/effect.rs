@@ -16,6 +16,8 @@ use super::notice::Notice;
 use super::operations::{OperationRecord, OperationState, describe};
 use super::presence::Presence;
 use super::tasks::Task;
+use super::tenure::leases::Warning;
+use super::tenure::purges::{PurgeId, Scope};
 use super::transactions::{TransactionId, TransactionState};
 
 /// What the shell of the leader does after a command; everything here can be derived from the
@@ -131,6 +133,14 @@ pub enum Change {
     AclsReplaced,
     /// Owners in a role are guarded from now on, or no longer.
     GuardUpdated(Role),
+    /// A reservation is given back soon, unless it is renewed.
+    LeaseExpiring(Box<Warning>),
+    /// A purge has begun.
+    PurgeStarted(PurgeId, Arc<Scope>),
+    /// A purge is through with an agent.
+    PurgeLeft(PurgeId, AgentId),
+    /// A purge was stopped.
+    PurgeCancelled(PurgeId),
     /// An operator must look.
     AlarmRaised(String),
 }
@@ -177,6 +187,13 @@ impl fmt::Display for Change {
             Self::WeightsUpdated(roles) => write!(f, "weight of {} updated", names(roles)),
             Self::AclsReplaced => f.write_str("access control lists replaced"),
             Self::GuardUpdated(role) => write!(f, "owner guard of {role} updated"),
+            Self::LeaseExpiring(warning) => {
+                let (id, Warning { agent_id, left, .. }) = (warning.reservation_id(), &**warning);
+                write!(f, "reservation {id} on {agent_id} expires in {left:?}")
+            }
+            Self::PurgeStarted(id, scope) => write!(f, "purge {id} of {scope} started"),
+            Self::PurgeLeft(id, agent_id) => write!(f, "purge {id} is through with {agent_id}"),
+            Self::PurgeCancelled(id) => write!(f, "purge {id} cancelled"),
             Self::AlarmRaised(text) => write!(f, "ALARM {text}"),
         }
     }

@@ -222,6 +222,7 @@ impl KeyTable {
             Response::Accepted { .. }
             | Response::Transacted { .. }
             | Response::Ruled
+            | Response::Purging { .. }
             | Response::Done => true,
             Response::Rejected(rejection) => rejection.is_kept_under_key(),
             Response::Registered { .. } | Response::Subscribed { .. } | Response::Judged { .. } => {
@@ -337,6 +338,10 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::RecordRequests { .. }
         | CommandKind::Safeguard { .. }
         | CommandKind::EmptyTrash { .. }
+        | CommandKind::Renew { .. }
+        | CommandKind::Purge { .. }
+        | CommandKind::CancelPurge { .. }
+        | CommandKind::Reclaim { .. }
         | CommandKind::RaiseAlarm { .. }) => digest(&("other", versions, kind)),
     }
 }

@@ -9,3 +9,5 @@ pub const SECURITY: u32 = 2;
 pub const SAFEGUARDS: u32 = 3;
 /// The owner guard.
 pub const OWNERS: u32 = 4;
+/// Leases, purges, and the record of which framework made what.
+pub const TENURE: u32 = 5;

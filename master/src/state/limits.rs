@@ -47,3 +47,7 @@ pub const NAMED_OPERATIONS_MAX: usize = 10_000;
 /// Agents that are gone of which what they held is kept for those who look: the last ones. That
 /// they are gone is kept for ever.
 pub const GONE_AGENTS_REMEMBERED_MAX: u64 = 1_000;
+/// Purges that have ended and are kept for those who look.
+pub const ENDED_PURGES_MAX: usize = 100;
+/// What one command does for the leases and purges of an agent at most, so that none is slow.
+pub const RECLAIM_STEPS_MAX: usize = 256;

@@ -6,7 +6,7 @@
 //! and answered), `reading` (what can be looked up), [`agents`], [`usage`] (what of one is free),
 //! [`presence`], [`activation`] and [`gone`] (their lives), [`limits`], [`keys`] (repeats),
 //! [`rules`] ([`quota`], [`weights`], [`maintenance`], [`acls`], [`owners`]), [`level`], [`audit`],
-//! [`safeguards`],
+//! [`safeguards`] and [`tenure`] (how things are kept, and how they end),
 //! [`operations`], [`checks`], [`transactions`], [`dry_run`], [`explain`], [`reservations`],
 //! [`confirm`], [`reconcile`] (what a registration comes to), [`frameworks`], [`tasks`], `judge`
 //! (ACCEPT), `feedback` (what frameworks hear of operations), [`codec`] (snapshots).
@@ -51,6 +51,7 @@ mod reservations;
 pub mod rules;
 pub mod safeguards;
 pub mod tasks;
+pub mod tenure;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod transactions;
@@ -91,10 +92,11 @@ use self::rejection::Concern;
 pub use self::rejection::{ActivationRefusal, RegistrationRefusal, Rejection};
 pub use self::rules::Rule;
 pub use self::tasks::{KillRequest, Task, TaskName};
+use self::tenure::purges::{Purge, PurgeId};
 pub use self::transactions::{TransactionId, TransactionRecord, TransactionState};
 
 /// The highest feature level that this program knows.
-pub const LEVEL: u32 = level::OWNERS;
+pub const LEVEL: u32 = level::TENURE;
 
 /// When and where in the log something happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,6 +151,7 @@ pub struct State {
     maintenance: Arc<Maintenance>,
     acls: Option<Text>,
     guarded_roles: GuardedRoles,
+    purges: PersistentMap<PurgeId, Purge>,
 }
 
 /// A leader's first word.
@@ -217,6 +220,7 @@ impl Default for State {
             maintenance: Arc::default(),
             acls: None,
             guarded_roles: GuardedRoles::default(),
+            purges: PersistentMap::default(),
         }
     }
 }
@@ -292,6 +296,12 @@ impl State {
             CommandKind::EmptyTrash { agent_id, operation_id, volume, until } => {
                 self.empty_trash(now, (agent_id, operation_id), (volume, *until))
             }
+            CommandKind::Renew { agent_id, resources } => self.renew(now, agent_id, resources),
+            CommandKind::Purge { scope } => {
+                Ok(self.start_purge(now, command.principal.as_ref(), scope))
+            }
+            CommandKind::CancelPurge { purge_id } => Ok(self.cancel_purge(*purge_id)),
+            CommandKind::Reclaim { agent_id, name } => Ok(self.reclaim(now, agent_id, name)),
             CommandKind::Transact { transaction_id, members } => {
                 self.transact(now, command, (transaction_id, members))
             }

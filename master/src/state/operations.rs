@@ -17,7 +17,7 @@ use super::agents::Agent;
 use super::command::{Effect, Response};
 use super::rejection::Rejection;
 use super::transactions::TransactionId;
-use super::{Moment, State};
+use super::{Moment, State, level};
 
 /// Where an operation stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -184,6 +184,8 @@ pub(crate) fn describe(operation: &Operation) -> String {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stamp<'a> {
     pub(super) now: Moment,
+    /// The feature level in force.
+    pub(super) level: u32,
     pub(super) principal: Option<&'a Principal>,
     pub(super) transaction_id: Option<&'a TransactionId>,
     /// The framework that asks, and its own name for the operation.
@@ -217,6 +219,7 @@ impl Agent {
         operation_id: &OperationId,
         operation: Operation,
     ) -> Result<Arc<OperationRecord>, Box<(Unconvertible, Operation)>> {
+        let begun = self.begun_by(stamp, &operation);
         let trace = match self.total.apply_ahead_of(&mut self.confirmed, &operation) {
             Ok(trace) => trace,
             Err(short) => return Err(Box::new((short, operation))),
@@ -240,6 +243,9 @@ impl Agent {
         });
         self.next_seq = self.next_seq.next();
         self.drop_safeguards(&record.operation);
+        if stamp.level >= level::TENURE {
+            self.follow_terms(stamp, &record.operation, &begun);
+        }
         if !record.is_launch() {
             self.moved(stamp.now.index);
         }
@@ -263,7 +269,8 @@ impl State {
         if is_taken {
             return Err(Rejection::DuplicateOperation { operation_id: operation_id.clone() });
         }
-        let stamp = Stamp { now, principal, transaction_id: None, framework: None };
+        let stamp =
+            Stamp { now, level: self.level, principal, transaction_id: None, framework: None };
         let accepted = Agent::accept(agent, &stamp, (operation_id, operation));
         let resource_version = agent.resource_version;
         let record = accepted.map_err(|rejection| self.naming_tasks(rejection))?;

@@ -1,6 +1,6 @@
 //! What stands between a volume and its end (contract, extensions): nobody destroys a protected
 //! one, and one in the trash keeps its data for a while, can be restored, and is used by nobody
-//! until then. Must not know when that while is over: the leader asks. Next: `operations.rs`.
+//! until then. Must not know when that while is over: the leader asks. Next: `tenure.rs`.
 
 use std::fmt;
 use std::time::Duration;
@@ -173,6 +173,9 @@ impl State {
             for name in volumes.iter().filter_map(name_of) {
                 agent.take_care(name, care, (now, principal));
             }
+            if matches!(care, Care::Protect | Care::Trash { .. }) {
+                agent.unclaim(&volumes);
+            }
             agent.moved(now.index);
         }
         Ok((Response::Done, vec![Effect::CapacityChanged(agent_id.clone())]))
@@ -218,6 +221,6 @@ impl Agent {
     }
 }
 
-fn name_of(volume: &Resource) -> Option<VolumeName> {
+pub(super) fn name_of(volume: &Resource) -> Option<VolumeName> {
     Some((volume.reservation_role()?.clone(), volume.volume_id()?.clone()))
 }

@@ -232,7 +232,13 @@ impl State {
         }
         let principal = command.principal.as_ref();
         let transaction = Some(transaction_id);
-        let stamp = Stamp { now, principal, transaction_id: transaction, framework: None };
+        let stamp = Stamp {
+            now,
+            level: self.level,
+            principal,
+            transaction_id: transaction,
+            framework: None,
+        };
         let mut draft = Draft::new(self);
         for (position, member) in members.iter().enumerate() {
             let asked = (&member.operation_id, &member.operation);

@@ -62,6 +62,18 @@ impl Agent {
         made_of_them
     }
 
+    /// What is on its way out, and so offered to nobody: the trash, and what purges claim.
+    #[must_use]
+    pub fn leaving(&self) -> Resources {
+        let mut leaving: Resources = self.trashed().collect();
+        for (_, claimed) in self.claims() {
+            // Two purges may claim the same.
+            leaving.subtract_all(claimed);
+            leaving.add_all(claimed);
+        }
+        leaving
+    }
+
     /// A task or an executor uses these from now on; each use of a shared volume is one share.
     pub(super) fn occupy(&mut self, user: (&FrameworkId, &Role), resources: &[Resource]) {
         let key = (user.0.clone(), user.1.clone());

@@ -58,6 +58,13 @@ pub(crate) fn reserved_cpus(role: &str, cpus: f64) -> Value {
         "reservations": [{"type": "DYNAMIC", "role": role, "principal": "ops"}]})
 }
 
+/// A cpu that is reserved for so long.
+pub(crate) fn leased(role: &str, ttl: &str) -> Value {
+    let mut cpu = reserved_cpus(role, 1.0);
+    cpu["reservations"][0]["labels"] = json!({"labels": [{"key": "holdfast.ttl", "value": ttl}]});
+    cpu
+}
+
 /// Disk, statically reserved for a role.
 pub(crate) fn static_disk(role: &str, size: f64) -> Value {
     json!({"name": "disk", "type": "SCALAR", "scalar": {"value": size},

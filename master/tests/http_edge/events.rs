@@ -7,12 +7,12 @@ use crate::calls::{Answer, call, reservation, reserved_cpus, send};
 use crate::scheduler::{self, Stream};
 use crate::support::{Agent, Cluster, client, get};
 
-fn request(address: &str, query: &str) -> reqwest::RequestBuilder {
+pub(crate) fn request(address: &str, query: &str) -> reqwest::RequestBuilder {
     client().post(format!("http://{address}/api/v1{query}")).json(&json!({"type": "SUBSCRIBE"}))
 }
 
 /// The next event of these kinds; others are passed over.
-async fn next(stream: &mut Stream, kinds: &[&str]) -> Value {
+pub(crate) async fn next(stream: &mut Stream, kinds: &[&str]) -> Value {
     loop {
         let event = stream.event().await.expect("the stream goes on");
         let kind = event["type"].as_str().unwrap();

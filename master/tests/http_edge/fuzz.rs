@@ -7,6 +7,7 @@ use proptest::test_runner::{Config, TestRunner};
 use proto::mesos::v1::{master, scheduler};
 use serde_json::{Value, json};
 
+use crate::calls::leased;
 use crate::support::{Agent, Cluster, client, get};
 
 const CASES: u32 = 1_500;
@@ -39,6 +40,7 @@ fn operator_calls() -> Vec<Value> {
     let calls = [
         ("RESERVE_RESOURCES", json!({"agent_id": id, "resources": [cpus, ports], "source": []})),
         ("UNRESERVE_RESOURCES", json!({"agent_id": id, "resources": [cpus]})),
+        ("RENEW_RESERVATIONS", json!({"agent_id": id, "resources": [leased("ads", "1h")]})),
         ("CREATE_VOLUMES", json!({"agent_id": id, "volumes": [volume]})),
         ("DESTROY_VOLUMES", json!({"agent_id": id, "volumes": [volume]})),
         (
@@ -225,6 +227,7 @@ fn asks() -> impl Strategy<Value = Ask> {
         "/maintenance/schedule",
         "/machine/up",
         "/api/v1/transaction",
+        "/api/v1/purges",
         "/files/read",
         "/logging/toggle",
         "/slaves",

@@ -31,4 +31,5 @@ mod rules;
 mod safeguards;
 mod scheduler;
 mod support;
+mod tenure;
 mod wire;

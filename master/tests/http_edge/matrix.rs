@@ -8,7 +8,7 @@ use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 
 use crate::authz::ways;
-use crate::calls::{reserved_cpus, send, static_disk, volume};
+use crate::calls::{leased, reserved_cpus, send, static_disk, volume};
 use crate::support::{Agent, Cluster, client, json};
 
 /// `all` may do everything, the others something about a role or what is theirs, `none` nothing.
@@ -177,6 +177,9 @@ fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
         add("PUT /weights", object, to(Method::PUT, "/weights").json(&weight));
         let guard = json!({"type": "GUARD_ROLE", "guard_role": {"role": role, "guarded": true}});
         add("GUARD_ROLE", object, v1(&guard));
+        let leased = json!({"agent_id": {"value": agent_id}, "resources": [leased(role, "1h")]});
+        let renew = json!({"type": "RENEW_RESERVATIONS", "renew_reservations": leased});
+        add("RENEW_RESERVATIONS", object, v1(&renew));
     }
     for owner in OWNERS {
         let kept = json!({"agent_id": {"value": agent_id}, "volumes": [volume(owner, "kept", 9.0)],
@@ -205,6 +208,7 @@ fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
         ("/api/v1/servers/remove", json!({"id": 99})),
         ("/api/v1/servers/transfer-leader", json!({"to": 99})),
         ("/api/v1/acls", acls()),
+        ("/api/v1/purges", json!({"role": "ads"})),
     ] {
         add(path, Object::Whole, to(Method::POST, path).json(&body));
     }
@@ -236,7 +240,9 @@ async fn picture(leader: &str) -> Vec<Value> {
     for path in ["/api/v1/agents", "/api/v1/operations", "/api/v1/servers"] {
         picture.push(json(leader, path).await.unwrap());
     }
-    for path in ["/quota", "/weights", "/roles", "/maintenance/schedule", "/api/v1/acls"] {
+    for path in
+        ["/quota", "/weights", "/roles", "/api/v1/purges", "/maintenance/schedule", "/api/v1/acls"]
+    {
         let request = client().get(format!("http://{leader}{path}"));
         picture.push(send(request.basic_auth("all", Some("all"))).await.json());
     }

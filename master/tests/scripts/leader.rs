@@ -236,6 +236,11 @@ impl Play {
                 let operation_id = OperationId::parse(name).unwrap();
                 CommandKind::EmptyTrash { agent_id, operation_id, volume, until }
             }
+            Proposal::Reclaim { agent_id } => {
+                self.operations += 1;
+                let name = format!("{}-{}", self.term, self.operations);
+                CommandKind::Reclaim { agent_id, name: OperationId::parse(name).unwrap() }
+            }
             Proposal::Administer(administration) => administration.kind,
             Proposal::Plain { kind, .. } => *kind,
             Proposal::Confirm { agent_id, upto, exceptions } => {

@@ -87,6 +87,10 @@ impl Play {
                 let trash = agent.trash();
                 return trash.map(|((role, id), until)| format!("{role}/{id} {until}")).collect();
             }
+            "terms" => {
+                let agent = self.state.agent(&AgentId::parse(line.words[1]).unwrap());
+                return super::tenure::terms(agent.unwrap(), self.clock);
+            }
             "help" => return self.help(),
             "frameworks" => return self.frameworks(),
             "tasks" => return self.tasks(&framework_id(line.words[1])),

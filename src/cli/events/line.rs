@@ -1,6 +1,8 @@
 //! An event as a line for people: its place, when, what happened, to what, and in which way.
 //! Next: `../framework.rs`.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use super::super::output::text;
@@ -70,6 +72,11 @@ fn about(kind: &str, body: &Value) -> (String, String) {
         "RESERVATION_UPDATED" | "VOLUME_UPDATED" => {
             let parts = signed("-", &body["removed"]).chain(signed("+", &body["added"]));
             (text(&body["agent_id"]["value"]), parts.collect::<Vec<_>>().join(" "))
+        }
+        "RESERVATION_EXPIRING" => {
+            let left = body["expires_in"]["nanoseconds"].as_u64().unwrap_or_default();
+            let (left, agent) = (Duration::from_nanos(left), text(&body["agent_id"]["value"]));
+            (text(&body["reservation_id"]), format!("in {left:?} on {agent}"))
         }
         "QUOTA_UPDATED" => {
             let quota = if body["config"].is_object() { "set" } else { "removed" };

@@ -71,6 +71,10 @@ fn brief(told: &Told) -> Option<Brief> {
             let kind = if is_volume { "VOLUME_UPDATED" } else { "RESERVATION_UPDATED" };
             (kind, agent_id.to_string(), format!("-{resource}"))
         }
+        Event::Expiring(warning) => {
+            let detail = format!("in {:?} on {}", warning.left, warning.agent_id);
+            ("RESERVATION_EXPIRING", warning.reservation_id().to_string(), detail)
+        }
         Event::QuotaUpdated(role, quota) => {
             let detail = if quota.is_some() { "set" } else { "removed" };
             ("QUOTA_UPDATED", role.to_string(), detail.to_owned())

@@ -7,7 +7,8 @@ use proto::convert;
 use proto::mesos::v1;
 use proto::mesos::v1::master::event::{
     AgentAdded, AgentRemoved, AgentUpdated, FrameworkAdded, FrameworkRemoved, FrameworkUpdated,
-    OperationUpdated, QuotaUpdated, ResourcesUpdated, Subscribed, TaskAdded, TaskUpdated, Type,
+    OperationUpdated, QuotaUpdated, ReservationExpiring, ResourcesUpdated, Subscribed, TaskAdded,
+    TaskUpdated, Type,
 };
 use proto::mesos::v1::master::{Event as Message, response::GetState};
 use resources::form::Format;
@@ -24,6 +25,7 @@ use crate::auth::Viewer;
 use crate::history::{Event, Outcome, Place};
 use crate::state::Task;
 use crate::state::operations::{OperationRecord, OperationState};
+use crate::state::tenure::leases::Warning;
 
 /// Time between heartbeats, told to clients.
 pub(super) const HEARTBEAT_SECONDS: u8 = 15;
@@ -115,6 +117,7 @@ fn mesos(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
         | Event::OperationUpdated(..)
         | Event::Converted(..)
         | Event::Lost(..)
+        | Event::Expiring(_)
         | Event::QuotaUpdated(..) => return None,
     })
 }
@@ -158,6 +161,7 @@ fn ours(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
                 }
             })
         }
+        Event::Expiring(warning) => expiring(warning, viewer),
         Event::QuotaUpdated(role, quota) => {
             viewer.sees_quota(role.as_str()).then_some(())?;
             let quota = quota.iter().map(|quota| (role, &**quota));
@@ -173,6 +177,18 @@ fn ours(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
         | Event::FrameworkUpdated(_)
         | Event::FrameworkRemoved(_) => None,
     }
+}
+
+fn expiring(warning: &Warning, viewer: &Viewer<'_>) -> Option<Message> {
+    warning.stack.iter().all(|level| viewer.sees_role(level.role.as_str())).then_some(())?;
+    let nanoseconds = i64::try_from(warning.left.as_nanos()).unwrap_or(i64::MAX);
+    let reservation_expiring = Some(ReservationExpiring {
+        agent_id: answers::agent_id(&warning.agent_id),
+        reservation_id: warning.reservation_id().to_string(),
+        role: warning.stack.last()?.role.to_string(),
+        expires_in: v1::DurationInfo { nanoseconds },
+    });
+    Some(Message { reservation_expiring, ..of(Type::ReservationExpiring) })
 }
 
 fn updated<'r>(

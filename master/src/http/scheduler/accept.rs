@@ -13,6 +13,7 @@ use proto::mesos::v1::offer::operation::Type;
 use proto::mesos::v1::scheduler::call;
 use resources::framework::FrameworkInfo;
 use resources::id::{AgentId, FrameworkId, Principal};
+use resources::lease;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::role::Role;
@@ -27,6 +28,7 @@ use crate::leader::Consistency;
 use crate::leader::scheduler::{Ask, Offer};
 use crate::state::Frozen;
 use crate::state::accept::{LaunchedTask, Step, TaskRefusal};
+use crate::state::level;
 
 /// What an ACCEPT asks of the leader.
 pub(super) async fn ask(
@@ -140,6 +142,10 @@ impl Judge<'_> {
             capabilities: &self.info.capabilities,
         };
         validate::framework_operation(&operation, &caller).map_err(|error| error.to_string())?;
+        let has_ttl = lease::is_asked_by(&operation).map_err(|error| error.to_string())?;
+        if has_ttl && self.state.level() < level::TENURE {
+            return Err("not all masters know times to live yet".to_owned());
+        }
         self.authorizer
             .operation(self.info.principal.as_ref(), &operation, |volume| self.creator(volume))
             .map_err(|forbidden| forbidden.to_string())?;

@@ -100,8 +100,11 @@ impl Offers {
         let Some(agent) = state.agent(agent_id) else { return Vec::new() };
         let mut left = agent.total.clone();
         let is_own = |resource: &Resource| !resource.shared;
-        left.subtract_all(&agent.used.filter(is_own));
-        agent.trashed().for_each(|volume| left.subtract(volume));
+        let used = agent.used.filter(is_own);
+        left.subtract_all(&used);
+        let mut leaving = agent.leaving();
+        leaving.subtract_all(&used);
+        left.subtract_all(&leaving);
         let mut voided = Vec::new();
         for number in numbers {
             let offered = &self.outstanding[number].offer.resources;
@@ -169,7 +172,10 @@ fn profile(agent: &Agent) -> AgentProfile {
 
 fn resources(agent: &Agent) -> AgentResources {
     let mut unconfirmed = agent.unconfirmed();
-    for volume in agent.unavailable.iter().chain(agent.trashed()) {
+    let leaving = agent.leaving();
+    unconfirmed.subtract_all(&leaving);
+    unconfirmed.add_all(&leaving);
+    for volume in &agent.unavailable {
         if agent.total.contains_one(volume) && !unconfirmed.contains_one(volume) {
             unconfirmed.add(volume);
         }

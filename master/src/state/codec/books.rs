@@ -132,6 +132,8 @@ impl Books {
             | Row::Acls(_)
             | Row::Alarm(_)
             | Row::Guarded(_)
+            | Row::Tenure(_)
+            | Row::Purge(_)
             | Row::End { .. } => return Ok(false),
         }
         Ok(true)

@@ -13,13 +13,14 @@ use resources::resource::Resource;
 use resources::trie::Trie;
 
 use super::books::Books;
-use super::{AgentRow, Corrupt, GoneRow, Head, Row, VERSION};
+use super::{AgentRow, Corrupt, GoneRow, Head, Row, VERSION, terms};
 use crate::state::agents::Agent;
 use crate::state::forgotten::Forgotten;
 use crate::state::gone::Gone;
 use crate::state::keys::KeyTable;
 use crate::state::operations::OperationRecord;
 use crate::state::tasks::Executor;
+use crate::state::tenure::Tenure;
 use crate::state::transactions::TransactionRecord;
 use crate::state::{LEVEL, State};
 
@@ -60,9 +61,11 @@ struct OpenAgent {
     confirmed: Vec<(Resource, u64)>,
     pending: Trie<Seq, Arc<OperationRecord>>,
     executors: Vec<Arc<Executor>>,
+    tenure: Tenure,
 }
 
 impl Reader {
+    #[expect(clippy::too_many_lines, reason = "an arm for each kind of row")]
     fn take(&mut self, row: Row) -> Result<(), Corrupt> {
         let out_of_place = Corrupt::OutOfPlace { row: self.rows };
         let is_first = self.rows == 0;
@@ -74,8 +77,8 @@ impl Reader {
             Row::Head(head) => self.head(*head)?,
             Row::Agent(row) => {
                 self.close()?;
-                let (confirmed, pending, executors) = Default::default();
-                self.open = Some(OpenAgent { row: *row, confirmed, pending, executors });
+                let (confirmed, pending, executors, tenure) = Default::default();
+                self.open = Some(OpenAgent { row: *row, confirmed, pending, executors, tenure });
             }
             Row::Confirmed { resource, count } => {
                 self.open.as_mut().ok_or(out_of_place)?.confirmed.push((*resource, count));
@@ -87,6 +90,10 @@ impl Reader {
             Row::Executor(executor) => {
                 let open = self.open.as_mut().ok_or(out_of_place)?;
                 open.executors.push(Arc::new(*executor));
+            }
+            Row::Tenure(row) => {
+                let taken = self.open.as_mut().and_then(|open| terms::take(&mut open.tenure, *row));
+                taken.ok_or(out_of_place)?;
             }
             Row::Settled { number, record } => {
                 self.close()?;
@@ -115,7 +122,8 @@ impl Reader {
             | Row::Weight { .. }
             | Row::Maintenance(_)
             | Row::Acls(_)
-            | Row::Guarded(_)) => {
+            | Row::Guarded(_)
+            | Row::Purge(_)) => {
                 self.close()?;
                 self.rule(row);
             }
@@ -165,11 +173,13 @@ impl Reader {
             Row::Maintenance(there) => self.state.maintenance = Arc::new(*there),
             Row::Acls(text) => self.state.acls = Some(text),
             Row::Guarded(role) => self.state.guarded_roles.insert(role),
+            Row::Purge(purge) => self.state.purges.insert_mut(purge.id, *purge),
             Row::Head(_)
             | Row::Agent(_)
             | Row::Confirmed { .. }
             | Row::Pending(_)
             | Row::Executor(_)
+            | Row::Tenure(_)
             | Row::Settled { .. }
             | Row::Transaction(_)
             | Row::Key(_)
@@ -250,7 +260,7 @@ impl Reader {
 
 impl OpenAgent {
     fn agent(self) -> Result<Agent, Corrupt> {
-        let Self { row, confirmed, pending, executors } = self;
+        let Self { row, confirmed, pending, executors, tenure } = self;
         let agent_id = row.id.clone();
         let inconsistent = |reason: String| Corrupt::Inconsistent { agent_id, reason };
         let given = (row.confirmed_seq.0.saturating_add(1)..row.next_seq.0).map(Seq);
@@ -284,6 +294,7 @@ impl OpenAgent {
             unavailable: row.unavailable,
             adopts: row.adopts,
             safeguards: row.safeguards.into_iter().collect(),
+            tenure,
             used: Resources::new(),
             used_by: PersistentMap::default(),
             tasks: PersistentMap::default(),

@@ -34,6 +34,12 @@ impl fmt::Display for CommandKind {
             Self::EmptyTrash { agent_id, operation_id, volume: (role, id), until: _ } => {
                 write!(f, "empty-trash {agent_id} {operation_id} {role}/{id}")
             }
+            Self::Renew { agent_id, resources } => {
+                write!(f, "renew {agent_id} {}", list(resources))
+            }
+            Self::Purge { scope } => write!(f, "purge {scope}"),
+            Self::CancelPurge { purge_id } => write!(f, "cancel-purge {purge_id}"),
+            Self::Reclaim { agent_id, name } => write!(f, "reclaim {agent_id} {name}"),
             Self::Transact { transaction_id, members } => {
                 write!(f, "transact {transaction_id}")?;
                 members.iter().try_for_each(|Member { agent_id, operation_id, operation }| {

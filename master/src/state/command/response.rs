@@ -8,6 +8,7 @@ use resources::resource::Resource;
 use serde::{Deserialize, Serialize};
 
 use super::super::rejection::{Rejection, list};
+use super::super::tenure::purges::PurgeId;
 use super::super::transactions::TransactionId;
 
 /// What a command came to. Replicated: every master computes the same.
@@ -56,6 +57,11 @@ pub enum Response {
     },
     /// The rule holds from now on.
     Ruled,
+    /// The purge has begun.
+    Purging {
+        /// Its number.
+        purge_id: PurgeId,
+    },
     /// The state says no and is as it was.
     Rejected(Rejection),
 }
@@ -82,6 +88,7 @@ impl fmt::Display for Response {
                 write!(f, "judged, unused {}, made {}", list(unused), list(made))
             }
             Self::Ruled => f.write_str("ruled"),
+            Self::Purging { purge_id } => write!(f, "purging as {purge_id}"),
             Self::Rejected(rejection) => write!(f, "rejected: {rejection}"),
         }
     }

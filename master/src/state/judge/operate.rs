@@ -129,6 +129,7 @@ impl Judge<'_> {
         let framework = Arc::clone(&self.framework);
         let stamp = Stamp {
             now: self.now,
+            level: self.state.level,
             principal: framework.info.principal.as_ref(),
             transaction_id: None,
             framework: Some((&framework.id, own_id)),

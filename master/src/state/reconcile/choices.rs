@@ -156,7 +156,8 @@ impl State {
         }
         effects.push(Effect::Resync(agent_id.clone()));
         if is_in_step {
-            let stamp = Stamp { now, principal, transaction_id: None, framework: None };
+            let stamp =
+                Stamp { now, level: self.level, principal, transaction_id: None, framework: None };
             for object in &chosen.recreated {
                 let given = self.recreate(&stamp, agent_id, object)?;
                 effects.extend(given.into_iter().map(Effect::Order));

@@ -1,0 +1,61 @@
+//! What ends without a further call: volumes whose time in the trash is over, reservations whose
+//! lease is, and what purges claim. The leader looks for it; whether it is still due the state
+//! decides. Next: `agents.rs`.
+#![deny(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    clippy::float_arithmetic,
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants
+)]
+
+use std::time::Duration;
+
+use resources::time::Timestamp;
+
+use super::event::{Action, Origin, Proposal};
+use crate::state::command::Standing;
+use crate::state::{Agent, State};
+
+/// How often it is looked: a look passes by every agent.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Commands that one look proposes.
+const PROPOSALS_MAX: usize = 256;
+
+/// Looks for it now and then.
+#[derive(Debug, Default)]
+pub(super) struct Reclaimer {
+    /// Cluster time of the next look; none when a term has just begun.
+    next: Option<Timestamp>,
+}
+
+impl Reclaimer {
+    /// A term begins.
+    pub(super) const fn take_office(&mut self) {
+        self.next = None;
+    }
+
+    /// Time has passed.
+    pub(super) fn tick(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
+        if self.next.is_some_and(|next| now < next) {
+            return Vec::new();
+        }
+        self.next = Some(now + INTERVAL);
+        let due = state.agents().flat_map(|agent| {
+            let reclaim = || Proposal::Reclaim { agent_id: agent.id.clone() };
+            trash(agent, now).chain(agent.is_reclaim_due(now).then(reclaim))
+        });
+        due.take(PROPOSALS_MAX).map(|proposal| Action::Propose(Origin::Nobody, proposal)).collect()
+    }
+}
+
+/// An agent that is away keeps its trash until it is back.
+fn trash(agent: &Agent, now: Timestamp) -> impl Iterator<Item = Proposal> {
+    let is_there = agent.is_counted() && agent.status.standing() == Standing::InStep;
+    let due = agent.trash().filter(move |(_, until)| is_there && *until <= now);
+    due.map(|(volume, until)| Proposal::EmptyTrash {
+        agent_id: agent.id.clone(),
+        volume: volume.clone(),
+        until,
+    })
+}

@@ -1,0 +1,119 @@
+//! On which terms an agent's reservations and volumes are held: which framework made each, until
+//! when it lives, which purge has claimed it. The terms follow every order, so that none outlives
+//! its object and meets a later one of the same name. Reading order: `tenure/leases.rs`,
+//! `tenure/purges.rs`, `tenure/reclaim.rs` (how both give things back).
+
+pub mod leases;
+pub mod purges;
+mod reclaim;
+
+use std::collections::BTreeSet;
+
+use resources::id::FrameworkId;
+use resources::operation::Operation;
+use resources::persistent::PersistentMap;
+use resources::resource::Resource;
+use resources::stack::Stack;
+
+use self::leases::Lease;
+use self::purges::{Claim, PurgeId};
+use super::agents::Agent;
+use super::operations::Stamp;
+use super::safeguards::{VolumeName, name_of};
+
+/// The terms of one agent. What an operator made for ever has no entry anywhere.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Tenure {
+    /// Reservations that one framework made, and to which nobody else has added.
+    pub(super) reservers: PersistentMap<Stack, FrameworkId>,
+    /// Volumes that frameworks created.
+    pub(super) creators: PersistentMap<VolumeName, FrameworkId>,
+    pub(super) leases: PersistentMap<Stack, Lease>,
+    pub(super) claims: PersistentMap<PurgeId, Claim>,
+}
+
+impl Agent {
+    /// The framework that created a volume, or that alone made the reservation of anything else.
+    #[must_use]
+    pub fn maker(&self, resource: &Resource) -> Option<&FrameworkId> {
+        match name_of(resource) {
+            Some(name) => self.tenure.creators.get(&name),
+            None => self.reserver(&resource.reservations),
+        }
+    }
+
+    /// The framework that alone made a reservation.
+    #[must_use]
+    pub fn reserver(&self, stack: &Stack) -> Option<&FrameworkId> {
+        self.tenure.reservers.get(stack)
+    }
+
+    /// What a reservation and its refinements hold, volumes last. Passes by the agent's other
+    /// volumes, and by nothing else.
+    fn under<'a>(&'a self, stack: &'a Stack) -> impl Iterator<Item = &'a Resource> {
+        let mut seen = BTreeSet::new();
+        let kinds = self.base.iter().filter(move |declared| seen.insert(&declared.name));
+        let volumes = self.total.volumes().filter(|volume| volume.reservations.starts_with(stack));
+        kinds.flat_map(|like| self.total.under(stack, like)).chain(volumes)
+    }
+
+    fn holds(&self, stack: &Stack) -> bool {
+        self.under(stack).next().is_some()
+    }
+
+    /// The reservations that a framework's operation is about to begin.
+    pub(super) fn begun_by(&self, stamp: &Stamp<'_>, operation: &Operation) -> Vec<Stack> {
+        let (Some(_), Operation::Reserve { resources, .. }) = (stamp.framework, operation) else {
+            return Vec::new();
+        };
+        let stacks = resources.iter().map(|resource| &resource.reservations);
+        stacks.filter(|stack| !self.holds(stack)).cloned().collect()
+    }
+
+    /// Follows an order that the total has just taken.
+    pub(super) fn follow_terms(&mut self, stamp: &Stamp<'_>, order: &Operation, begun: &[Stack]) {
+        self.follow_claims(order);
+        let maker = stamp.framework.map(|(id, _)| id);
+        match order {
+            Operation::Reserve { resources, source } => {
+                self.forget_ended(source);
+                for stack in resources.iter().map(|resource| &resource.reservations) {
+                    self.renew_lease(stack, stamp.now.clock);
+                    if let Some(maker) = maker.filter(|_| begun.contains(stack)) {
+                        self.tenure.reservers.insert_mut(stack.clone(), maker.clone());
+                    } else if self.reserver(stack) != maker {
+                        self.tenure.reservers.remove_mut(stack);
+                    }
+                }
+            }
+            Operation::Unreserve { resources } => self.forget_ended(resources),
+            Operation::Create { volumes } => {
+                self.forget_creators(volumes);
+                let Some(maker) = maker else { return };
+                for name in volumes.iter().filter_map(name_of) {
+                    self.tenure.creators.insert_mut(name, maker.clone());
+                }
+            }
+            Operation::Destroy { volumes } => self.forget_creators(volumes),
+            Operation::Grow { .. } | Operation::Shrink { .. } | Operation::Launch(_) => {}
+        }
+    }
+
+    /// Drops the terms of those reservations of which these resources were the last.
+    fn forget_ended(&mut self, taken: &[Resource]) {
+        self.forget_creators(taken);
+        for stack in taken.iter().map(|resource| &resource.reservations) {
+            let has_terms = self.reserver(stack).is_some() || self.lease(stack).is_some();
+            if has_terms && !self.holds(stack) {
+                self.tenure.reservers.remove_mut(stack);
+                self.tenure.leases.remove_mut(stack);
+            }
+        }
+    }
+
+    fn forget_creators(&mut self, volumes: &[Resource]) {
+        for name in volumes.iter().filter_map(name_of) {
+            self.tenure.creators.remove_mut(&name);
+        }
+    }
+}
