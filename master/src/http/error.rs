@@ -68,7 +68,7 @@ pub(crate) enum Failure {
         retry_after: Duration,
     },
     OutcomeUnknown {
-        operation_id: OperationId,
+        operation_id: Option<OperationId>,
     },
     NotSettled {
         operation_id: OperationId,
@@ -150,9 +150,10 @@ impl Failure {
     /// The operation that the answer is about.
     pub(crate) fn operation_id(&self) -> Option<&OperationId> {
         match self {
-            Self::OutcomeUnknown { operation_id }
-            | Self::NotSettled { operation_id, .. }
-            | Self::AgentFailed { operation_id, .. } => Some(operation_id),
+            Self::OutcomeUnknown { operation_id } => operation_id.as_ref(),
+            Self::NotSettled { operation_id, .. } | Self::AgentFailed { operation_id, .. } => {
+                Some(operation_id)
+            }
             Self::Member { failure, .. } => failure.operation_id(),
             Self::BadRequest { .. }
             | Self::Unauthenticated(_)
@@ -205,7 +206,8 @@ impl Failure {
                 put(RETRY_AFTER, &whole_seconds(RETRY_DEFAULT));
             }
             Self::Overloaded { retry_after, .. } => put(RETRY_AFTER, &whole_seconds(*retry_after)),
-            Self::OutcomeUnknown { operation_id }
+            Self::OutcomeUnknown { operation_id: None } => {}
+            Self::OutcomeUnknown { operation_id: Some(operation_id) }
             | Self::NotSettled { operation_id, .. }
             | Self::AgentFailed { operation_id, .. } => put(OPERATION_ID, operation_id.as_str()),
             Self::Refused(refused) if refused.asks_to_come_again() => {

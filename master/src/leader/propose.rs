@@ -193,21 +193,21 @@ impl Proposer {
 
 impl Ticket {
     fn undecided(self, error: &ProposeError) -> Event {
-        let failure = match (error, self.operation_id) {
-            (ProposeError::Unknown, Some(operation_id)) => ProposeFailure::Unknown { operation_id },
-            (ProposeError::NotLeader { .. }, _) => ProposeFailure::NotLeader,
-            (ProposeError::TooLarge { .. }, _) => {
+        let Self { origin, operation_id } = self;
+        // Whatever else is proposed may be proposed again, whatever became of it.
+        let is_once = operation_id.is_some() || matches!(origin, Origin::Call(_));
+        let failure = match error {
+            ProposeError::Unknown if is_once => ProposeFailure::Unknown { operation_id },
+            ProposeError::NotLeader { .. } => ProposeFailure::NotLeader,
+            ProposeError::TooLarge { .. } => {
                 ProposeFailure::Overloaded { retry_after: RETRY_AFTER }
             }
-            (
-                ProposeError::NoQuorum
-                | ProposeError::Stopped
-                | ProposeError::TooNew { .. }
-                | ProposeError::Unknown,
-                _,
-            ) => ProposeFailure::NoLeader,
+            ProposeError::NoQuorum
+            | ProposeError::Stopped
+            | ProposeError::TooNew { .. }
+            | ProposeError::Unknown => ProposeFailure::NoLeader,
         };
-        Event::Undecided { origin: self.origin, failure }
+        Event::Undecided { origin, failure }
     }
 }
 
@@ -230,8 +230,9 @@ fn stamp(
             (principal, source, CommandKind::RegisterAgent(registration))
         }
         Proposal::Request(request) => {
+            let is_on_record = !matches!(*request, Request::Rule(_));
             let (command, operation_id) = stamp_request(office, *request);
-            return (command, Some(operation_id));
+            return (command, is_on_record.then_some(operation_id));
         }
         Proposal::Accept { principal, source, accept } => {
             let name = fresh_name(office);

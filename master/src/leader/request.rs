@@ -241,10 +241,10 @@ pub enum ProposeFailure {
         retry_after: Duration,
     },
     /// It was proposed; whether it will be committed is not known.
-    #[error("the outcome of operation {operation_id} is not known")]
+    #[error("the outcome of {} is not known", subject(operation_id.as_ref()))]
     Unknown {
-        /// The operation to ask for.
-        operation_id: OperationId,
+        /// The operation to ask for; none of a call that makes none.
+        operation_id: Option<OperationId>,
     },
 }
 
@@ -271,4 +271,8 @@ pub enum NotSettled {
     /// This master no longer leads; the operation goes on.
     #[error("this master no longer leads")]
     LeadershipLost,
+}
+
+fn subject(operation_id: Option<&OperationId>) -> String {
+    operation_id.map_or_else(|| "the call".to_owned(), |id| format!("operation {id}"))
 }

@@ -195,9 +195,9 @@ impl Waiting {
 
 impl Caller {
     fn give_up(self) {
-        let failure = match self.operation_id {
-            Some(operation_id) => ProposeFailure::Unknown { operation_id },
-            None => ProposeFailure::NoLeader,
+        let failure = match self.is_proposed {
+            true => ProposeFailure::Unknown { operation_id: self.operation_id },
+            false => ProposeFailure::NoLeader,
         };
         drop(self.reply.send(Err(Refusal::Propose(failure))));
     }
@@ -207,7 +207,7 @@ impl Asker {
     /// Every call but an ACCEPT may be made again, whatever became of it.
     fn give_up(self) {
         let failure = match self.operation_id {
-            Some(operation_id) => ProposeFailure::Unknown { operation_id },
+            operation_id @ Some(_) => ProposeFailure::Unknown { operation_id },
             None => ProposeFailure::NoLeader,
         };
         self.reply.send(Err(SchedulerRefusal::Propose(failure)));

@@ -198,7 +198,10 @@ impl Play {
             self.stamp(proposal);
             let id = format!("{}-{}", self.term, self.operations);
             let operation_id = OperationId::parse(id).unwrap();
-            Event::Undecided { origin, failure: ProposeFailure::Unknown { operation_id } }
+            Event::Undecided {
+                origin,
+                failure: ProposeFailure::Unknown { operation_id: Some(operation_id) },
+            }
         });
         events.collect()
     }

@@ -138,7 +138,7 @@ fn failures_of_the_edge() {
     let retry_after = Duration::from_millis(1200);
     let overloaded = ProposeFailure::Overloaded { retry_after }.into();
     check(&overloaded, 503, "", Some(("retry-after", "2")));
-    let unknown = ProposeFailure::Unknown { operation_id: operation_id() }.into();
+    let unknown = ProposeFailure::Unknown { operation_id: Some(operation_id()) }.into();
     check(&unknown, 504, "unknown", Some(("holdfast-operation-id", "3-7")));
     check(&Failure::TooLarge { bytes_max: 8 }, 413, "8 bytes", None);
     check(&Failure::NotAcceptable, 406, "", None);

@@ -50,7 +50,10 @@ impl Failure {
                     .to_owned()
             }
             Self::Overloaded { what, .. } => format!("Overloaded: {what}"),
-            Self::OutcomeUnknown { operation_id } => format!(
+            Self::OutcomeUnknown { operation_id: None } => {
+                "The outcome of the call is unknown: it may or may not be carried out".to_owned()
+            }
+            Self::OutcomeUnknown { operation_id: Some(operation_id) } => format!(
                 "The outcome of operation {operation_id} is unknown: it may or may not be carried \
                  out"
             ),
@@ -95,6 +98,9 @@ impl Failure {
             Self::Quarantined => "Ask another master",
             Self::DiskFull => "Make room on the masters' disks, or unreserve and destroy",
             Self::Overloaded { .. } => "Try again after Retry-After seconds",
+            Self::OutcomeUnknown { operation_id: None } => {
+                "Look whether it was done, or ask again under the same Idempotency-Key"
+            }
             Self::OutcomeUnknown { .. } | Self::NotSettled { .. } => {
                 "Ask for /api/v1/operations/<id> or /api/v1/transactions/<id>"
             }
