@@ -176,6 +176,7 @@ impl Directories for Rooms {
     fn make(&self, volume: &Resource) -> Result<u64, String> {
         let mut state = self.state.lock();
         if self.is_short && state.random.random_bool(0.2) {
+            self.notes.lock().failures += 1;
             return Err("no space left on device".to_owned());
         }
         state.made += 1;

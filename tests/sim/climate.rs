@@ -88,6 +88,19 @@ impl Fault {
     ];
 }
 
+/// A moment at which the power fails, every other time that it comes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Ambush {
+    /// A master's, when it has just entered a term.
+    Voter,
+    /// An agent's, when it has just removed a directory.
+    Removal,
+    /// The leader's, while the report of a failed order is on its way into the log.
+    Report,
+    /// An agent's, while two masters believe that they lead.
+    Rivals,
+}
+
 /// The weather of one simulation.
 #[derive(Debug, Clone)]
 pub(crate) struct Climate {
@@ -99,6 +112,7 @@ pub(crate) struct Climate {
     /// Milliseconds that one lasts.
     pub(crate) each_ms: Range<u64>,
     pub(crate) faults: Vec<Fault>,
+    pub(crate) ambush: Option<Ambush>,
     /// Whether agents fail to make some volumes.
     pub(crate) is_short_of_room: bool,
 }
@@ -112,6 +126,11 @@ impl Climate {
             Fault::ALL.choose_multiple(&mut random, count).copied().collect();
         // Without it nothing that must be durable is ever put to the test.
         faults.push(*[Fault::MasterDark, Fault::MasterTrips].choose(&mut random).unwrap());
+        let ambushes = [Ambush::Voter, Ambush::Removal, Ambush::Report, Ambush::Rivals];
+        let ambush = ambushes.choose(&mut random).copied().filter(|_| random.random_bool(0.5));
+        if matches!(ambush, Some(Ambush::Rivals)) {
+            faults.extend([Fault::Rumours; 3]);
+        }
         let often = random.random_range(100..1_200);
         Self {
             size: Size {
@@ -123,7 +142,8 @@ impl Climate {
             every_ms: often..often * 2,
             each_ms: 100..random.random_range(1_000..4_000),
             faults,
-            is_short_of_room: random.random_bool(0.5),
+            ambush,
+            is_short_of_room: random.random_bool(0.5) || matches!(ambush, Some(Ambush::Report)),
         }
     }
 }

@@ -7,8 +7,8 @@
 //! again, and gets a line in `corpus.txt`.
 //!
 //! Reading order: `climate.rs` (what goes wrong), `world.rs` (the machines and time), `master.rs`,
-//! `agent.rs`, `operator.rs` with `plot.rs` and `wire.rs` (who asks for what), `notes.rs` and
-//! `checks.rs` (what must hold), `seeds.rs` (one process each).
+//! `agent.rs`, `operator.rs` with `plot.rs` and `wire.rs` (who asks for what), `witness.rs`,
+//! `notes.rs` and `checks.rs` (what must hold), `seeds.rs` (one process each).
 #![allow(
     clippy::unwrap_used,
     clippy::print_stdout,
@@ -35,6 +35,7 @@ mod plot;
 mod recorder;
 mod seeds;
 mod wire;
+mod witness;
 mod world;
 
 use std::time::Duration;

@@ -8,6 +8,7 @@ use resources::id::{OperationId, Seq};
 use resources::message::{Fence, Settled};
 
 use crate::checks::Broken;
+use crate::witness::Rivals;
 
 /// A volume directory that an agent took away.
 #[derive(Debug, Clone)]
@@ -33,6 +34,10 @@ pub(crate) struct Notes {
     agents: BTreeMap<u64, AgentNotes>,
     /// Volume directories that are gone.
     pub(crate) removals: Vec<Removal>,
+    /// Volumes that agents had no room for.
+    pub(crate) failures: usize,
+    /// Who believes to lead just now, if two do.
+    pub(crate) rivals: Option<Rivals>,
     /// Operations that operators were promised.
     pub(crate) accepted: BTreeSet<OperationId>,
     /// The first promise that was seen to be broken.

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use resources::id::OperationId;
+use serde_json::json;
 
 use crate::checks::Broken;
 use crate::master::public_address;
@@ -25,10 +26,12 @@ pub(crate) struct Shared {
     pub(crate) notes: Arc<Mutex<Notes>>,
     /// No operator begins anything new.
     pub(crate) is_over: Arc<AtomicBool>,
-    /// Plots of operators that have ended.
+    /// Plots that nobody works on any more.
     pub(crate) plots: Arc<Mutex<Vec<Plot>>>,
     pub(crate) masters: u64,
     pub(crate) agents: u64,
+    /// Whether agents start with old disks: a purge spares the volumes that those miss.
+    pub(crate) disks_are_restored: bool,
 }
 
 /// What a call came to.
@@ -70,14 +73,51 @@ impl Operator {
         }
         while !self.shared.is_over.load(Ordering::Relaxed) {
             self.pause().await;
-            self.work().await?;
+            if !self.shared.disks_are_restored && self.random.random_bool(0.04) {
+                self.purge().await?;
+            } else {
+                self.work().await?;
+            }
+            while let Some(place) = self.plots.iter().position(|plot| plot.certain().is_none()) {
+                self.hand_in(place);
+            }
         }
-        for plot in self.plots.iter_mut().filter(|plot| plot.is_doubtful) {
+        (0..self.plots.len()).for_each(|place| self.hand_in(place));
+        Ok(())
+    }
+
+    /// Leaves a plot to be compared in the end, and takes a new one.
+    fn hand_in(&mut self, place: usize) {
+        let mut plots = self.shared.plots.lock();
+        let fresh = Plot::new(self.plots[place].agent, format!("after-{}", plots.len()));
+        let mut plot = std::mem::replace(&mut self.plots[place], fresh);
+        if plot.is_doubtful {
             let without: Vec<_> = plot.holdings.iter().map(|h| h.after(Change::Destroy)).collect();
             plot.holdings.extend(without);
         }
-        self.shared.plots.lock().append(&mut self.plots);
+        plots.push(plot);
+    }
+
+    /// Has a plot purged, and does not wait for that.
+    async fn purge(&mut self) -> Result<(), Broken> {
+        let place = self.random.random_range(0..self.plots.len());
+        let body = json!({"role": self.plots[place].role}).to_string();
+        let path = "/api/v1/purges".to_owned();
+        let ask = Ask { method: Method::POST, path, key: self.key(), body };
+        match self.ask(&ask).await {
+            None => return Ok(()),
+            Some(Outcome::Accepted(_)) => self.plots[place].holdings = vec![Holding::default()],
+            Some(Outcome::Unknown) => self.plots[place].holdings.push(Holding::default()),
+            Some(Outcome::Refused(answer)) => return Err(format!("a purge got {}", answer.text())),
+        }
+        self.hand_in(place);
         Ok(())
+    }
+
+    /// A new key, for most calls.
+    fn key(&mut self) -> Option<String> {
+        self.keys += 1;
+        self.random.random_bool(0.6).then(|| format!("o{}-{}", self.id, self.keys))
     }
 
     fn agents_wanted(&self) -> usize {
@@ -157,9 +197,7 @@ impl Operator {
             }
         };
         let (path, body) = (path.to_owned(), body.to_string());
-        self.keys += 1;
-        let key = self.random.random_bool(0.7).then(|| format!("o{}-{}", self.id, self.keys));
-        Some(Ask { method: Method::POST, path, key, body })
+        Some(Ask { method: Method::POST, path, key: self.key(), body })
     }
 
     /// What was accepted is found by whoever asks afterwards, on any master: a reader that is

@@ -97,23 +97,16 @@ impl Plot {
                 Change::Unreserve { cpus: part(random, cpus), disk }
             }
             _ => {
-                let (cpus, disk) = (random.random_range(1..20), random.random_range(0..800));
+                // Cpus run out soon, and disk alone keeps volumes coming then.
+                let cpus = if random.random_bool(0.5) { random.random_range(1..20) } else { 0 };
+                let disk = random.random_range(1..400);
                 Change::Reserve { cpus, disk }
             }
         })
     }
 
-    fn reserved(&self, name: &str, amount: u64) -> Value {
-        json!({
-            "name": name,
-            "type": "SCALAR",
-            "scalar": {"value": amount},
-            "reservations": [{"type": "DYNAMIC", "role": self.role}],
-        })
-    }
-
     fn volume(&self, size: u64) -> Value {
-        let mut volume = self.reserved("disk", size);
+        let mut volume = reserved(&self.role, "disk", size);
         volume["disk"] = json!({
             "persistence": {"id": "v"},
             "volume": {"container_path": "data", "mode": "RW"},
@@ -126,7 +119,7 @@ impl Plot {
         let amounts = |cpus, disk| {
             let all = [("cpus", cpus), ("disk", disk)];
             let some = all.into_iter().filter(|(_, amount)| *amount > 0);
-            some.map(|(name, amount)| self.reserved(name, amount)).collect::<Vec<_>>()
+            some.map(|(name, amount)| reserved(&self.role, name, amount)).collect::<Vec<_>>()
         };
         let size = self.certain().and_then(|there| there.volume).unwrap_or_default();
         let volume = self.volume(size);
@@ -139,14 +132,25 @@ impl Plot {
             }
             Change::Create { size } => ("CREATE", json!({"volumes": [self.volume(size)]})),
             Change::Destroy => ("DESTROY", json!({"volumes": [volume]})),
-            Change::Grow { by } => {
-                ("GROW_VOLUME", json!({"volume": volume, "addition": self.reserved("disk", by)}))
-            }
+            Change::Grow { by } => (
+                "GROW_VOLUME",
+                json!({"volume": volume, "addition": reserved(&self.role, "disk", by)}),
+            ),
             Change::Shrink { by } => {
                 ("SHRINK_VOLUME", json!({"volume": volume, "subtract": {"value": by}}))
             }
         }
     }
+}
+
+/// A scalar that is reserved for a role.
+pub(crate) fn reserved(role: &str, name: &str, amount: u64) -> Value {
+    json!({
+        "name": name,
+        "type": "SCALAR",
+        "scalar": {"value": amount},
+        "reservations": [{"type": "DYNAMIC", "role": role}],
+    })
 }
 
 /// The operator call for one operation.

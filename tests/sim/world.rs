@@ -1,7 +1,8 @@
 //! The simulated machines, and time: under faults first, and then until everything is quiet.
-//! Next: `world/faults.rs`, `world/power.rs`,
+//! Next: `world/faults.rs`, `world/ambush.rs`, `world/power.rs`,
 //! `world/restored.rs`, `world/members.rs`.
 
+mod ambush;
 mod faults;
 mod members;
 mod power;
@@ -18,6 +19,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
+use self::ambush::Before;
 use self::faults::Apart;
 use self::members::Replacing;
 use self::restored::Restored;
@@ -30,6 +32,7 @@ use crate::network::Refusing;
 use crate::notes::Notes;
 use crate::operator::{Operator, Shared};
 use crate::recorder::Recorder;
+use crate::witness;
 
 /// Simulated time in which everything must be quiet after the weather.
 const CALM: Duration = Duration::from_secs(60);
@@ -57,6 +60,7 @@ pub(crate) struct World {
     /// Masters that stand still, and until when.
     stopped: BTreeMap<u64, Duration>,
     restored: Restored,
+    before: Before,
     replacing: Option<Replacing>,
     /// Machines whose place another one has taken.
     retired: BTreeSet<String>,
@@ -92,11 +96,13 @@ impl World {
             plots: Arc::default(),
             masters: size.masters + 1,
             agents: size.agents,
+            disks_are_restored: climate.faults.contains(&Fault::AgentRestored),
         };
         for id in 1..=size.operators {
             let operator = Operator::new(id, random.random(), shared.clone());
             sim.client(format!("o{id}"), operator.run());
         }
+        sim.client("witness", witness::run(shared.clone()));
         Self {
             sim,
             random,
@@ -112,6 +118,7 @@ impl World {
             apart: Vec::new(),
             stopped: BTreeMap::new(),
             restored: Restored::default(),
+            before: Before::default(),
             replacing: None,
             retired: BTreeSet::new(),
             climate,
@@ -140,6 +147,7 @@ impl World {
                 next += self.some_time(self.climate.every_ms.clone());
                 self.strike();
             }
+            self.lie_in_wait();
             self.black_out();
             self.recover(self.elapsed());
             self.go_on_replacing();
@@ -166,15 +174,16 @@ impl World {
         Ok(())
     }
 
-    /// One step of simulated time, and a look at everything.
-    fn tick(&mut self) -> Result<(), Broken> {
-        self.sim.step().map_err(|error| error.to_string())?;
+    /// One step of simulated time, and a look at everything. Says whether all clients have ended.
+    fn tick(&mut self) -> Result<bool, Broken> {
+        let have_ended = self.sim.step().map_err(|error| error.to_string())?;
         if let Some(broken) = self.notes.lock().broken.take() {
             return Err(broken);
         }
         self.no_master_gives_up()?;
         let (running, notes) = (self.running.lock(), self.notes.lock());
-        self.watch.look(&running, &notes, self.sim.elapsed())
+        self.watch.look(&running, &notes, self.sim.elapsed())?;
+        Ok(have_ended)
     }
 
     /// A master ends itself only when its disk fails: whatever else it takes for fatal, its peers
@@ -195,13 +204,11 @@ impl World {
     /// Runs until nothing happens any more.
     fn settle(&mut self) -> Result<(), Broken> {
         let deadline = self.elapsed() + CALM;
-        let (mut still, mut handed_in) = (0, 0);
+        let mut still = 0;
         while still < STILL {
-            self.tick()?;
+            let have_ended = self.tick()?;
             self.go_on_replacing();
-            let plots = self.shared.plots.lock().len();
-            still = if self.is_quiet() && plots == handed_in { still + 1 } else { 0 };
-            handed_in = plots;
+            still = if have_ended && self.is_quiet() { still + 1 } else { 0 };
             if self.elapsed() > deadline {
                 return Err(format!("nothing is quiet {CALM:?} after the last fault"));
             }

@@ -94,3 +94,24 @@ fn every_field_report_is_listed() {
     let missing: BTreeSet<String> = reports.filter(|id| !rows.contains_key(id)).collect();
     assert_none(LIST, &missing.into_iter().collect::<Vec<_>>());
 }
+
+/// A planted mistake that no longer fits its source is noticed here, not an hour into their run.
+#[test]
+fn planted_mistakes_fit_the_sources() {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(root().join("tests/sim/planted")).unwrap() {
+        let path = entry.unwrap().path();
+        let patch = fs::read_to_string(&path).unwrap();
+        for part in patch.split("\n--- a/").skip(1) {
+            let source = fs::read_to_string(root().join(part.lines().next().unwrap())).unwrap();
+            let fits = |hunk: &str| {
+                let before = hunk.lines().skip(1).filter_map(|it| it.strip_prefix([' ', '-']));
+                source.contains(&before.collect::<Vec<_>>().join("\n"))
+            };
+            if !part.split("\n@@").skip(1).all(fits) {
+                found.push(path.display().to_string());
+            }
+        }
+    }
+    assert_none("planted mistakes that do not apply", &found);
+}

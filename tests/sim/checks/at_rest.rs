@@ -1,6 +1,6 @@
 //! What must hold once nothing fails any more and nobody asks for anything.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use agent::Held;
 use master::state::State;
@@ -43,7 +43,7 @@ pub(crate) fn is_quiet(masters: &Masters, size: Size) -> bool {
         && masters[&leader.id.0].master.node().read(|replica| {
             let state = replica.state();
             let is_still = |agent: &&master::state::Agent| {
-                agent.pending.is_empty() && agent.presence.is_here()
+                agent.pending.is_empty() && agent.presence.is_here() && agent.claims().count() == 0
             };
             state.agents().filter(is_still).count() as u64 == size.agents
         })
@@ -57,6 +57,7 @@ pub(crate) fn hold(rest: &Rest<'_>) -> Result<(), Broken> {
     agents_hold_what_the_log_says(rest)?;
     volumes_have_their_directories(rest)?;
     directories_went_by_order(rest)?;
+    purges_began_once(rest.state)?;
     plots_hold_what_was_acknowledged(rest)
 }
 
@@ -150,6 +151,14 @@ fn directories_went_by_order(rest: &Rest<'_>) -> Result<(), Broken> {
         }
     }
     Ok(())
+}
+
+/// Whoever is told that nothing was done asks again, and a second purge would take what was made
+/// since the first.
+fn purges_began_once(state: &State) -> Result<(), Broken> {
+    let mut scopes = BTreeSet::new();
+    let again = state.purges().find(|purge| !scopes.insert(purge.scope.to_string()));
+    again.map_or(Ok(()), |purge| Err(format!("{} was purged twice", purge.scope)))
 }
 
 /// Each operator finds what it was promised, once: a call that was repeated under its key was

@@ -1,0 +1,70 @@
+//! A client for the moments in which two masters believe that they lead: it has the new one promise
+//! something, and asks the old one about it. Operators would seldom be there in time.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use hyper::{Method, StatusCode};
+use serde_json::json;
+
+use crate::checks::Broken;
+use crate::master::public_address;
+use crate::operator::Shared;
+use crate::plot;
+use crate::wire::{Answer, Ask, Sent, send};
+
+/// Time between two looks for such a moment.
+const PAUSE: Duration = Duration::from_millis(20);
+/// A wrong answer comes at once.
+const PATIENCE: Duration = Duration::from_millis(100);
+
+/// Two masters that believe that they lead.
+#[derive(Debug, Clone)]
+pub(crate) struct Rivals {
+    pub(crate) deposed: u64,
+    pub(crate) leader: u64,
+    /// Any agent.
+    pub(crate) agent_id: String,
+}
+
+pub(crate) async fn run(shared: Shared) -> turmoil::Result {
+    for number in (0..).take_while(|_| !shared.is_over.load(Ordering::Relaxed)) {
+        tokio::time::sleep(PAUSE).await;
+        let rivals = shared.notes.lock().rivals.clone();
+        if let Some(rivals) = rivals {
+            the_deposed_deny_nothing(&rivals, &format!("w{number}")).await?;
+        }
+    }
+    Ok(())
+}
+
+/// A leader that has not heard of its successor neither shows its old state nor refuses by it
+/// (architecture §4, *Order of an answer* and *Reads*).
+async fn the_deposed_deny_nothing(rivals: &Rivals, role: &str) -> Result<(), Broken> {
+    let call = |kind| {
+        let resources = json!({"resources": [plot::reserved(role, "mem", 1)]});
+        let body = plot::call(&rivals.agent_id, (kind, resources)).to_string();
+        Ask { method: Method::POST, path: "/api/v1".to_owned(), key: None, body }
+    };
+    let promised = ask(rivals.leader, call("RESERVE")).await.filter(|it| it.status.is_success());
+    let Some(id) = promised.and_then(|answer| answer.operation_id) else { return Ok(()) };
+    let path = format!("/api/v1/operations/{id}");
+    let read = Ask { method: Method::GET, path, key: None, body: String::new() };
+    let answers = tokio::join!(ask(rivals.deposed, read), ask(rivals.deposed, call("UNRESERVE")));
+    let denies = |answer: &Answer| {
+        answer.status == StatusCode::NOT_FOUND || answer.text().contains("does not contain")
+    };
+    match [answers.0, answers.1].into_iter().flatten().find(denies) {
+        Some(answer) => {
+            Err(format!("{id} was accepted, and a deposed leader says {}", answer.text()))
+        }
+        None => Ok(()),
+    }
+}
+
+async fn ask(master: u64, ask: Ask) -> Option<Answer> {
+    match send(&public_address(master), &ask, PATIENCE).await {
+        Sent::Answered(answer) => Some(answer),
+        Sent::Withheld | Sent::Unanswered => None,
+    }
+}
