@@ -12,13 +12,18 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use regex::{Captures, Regex};
 
-use crate::harness::{Dev, without_flags};
+use crate::harness::{Dev, free_port, without_flags};
 
-/// Ports of the masters on the page.
-const PORTS: [u16; 3] = [5050, 5051, 5052];
+/// Ports on the page: of masters, of agents, between masters.
+const PORTS: [u16; 10] = [5050, 5051, 5052, 5053, 5061, 5062, 6050, 6051, 6052, 6053];
+/// The page speaks to whoever leads: a busy machine must not change that.
+const ELECTION_TIMEOUT: &str = "2s";
+/// Seconds after which a shell is ended, with all that it started: the page has loops that wait.
+const SHELL_SECONDS_MAX: &str = "300";
 
 /// What is different each time, and what is compared in its place.
-const PASSING: [(&str, &str); 7] = [
+const PASSING: [(&str, &str); 8] = [
+    (r"entry \d+", "entry INDEX"),
     (r"date: .*", "date: DATE"),
     (r#"etag: "\d+""#, "etag: VERSION"),
     (r"agent\d/", "agentN/"),
@@ -81,10 +86,10 @@ impl Comparison {
     /// Pairs of an address on the page and one of the cluster.
     fn addresses(&self) -> impl Iterator<Item = (String, String)> + use<> {
         let port = self.port;
-        let pair = move |(place, page): (u16, u16)| {
-            (format!("127.0.0.1:{page}"), format!("127.0.0.1:{}", port + place))
+        let pair = move |page: u16| {
+            (format!("127.0.0.1:{page}"), format!("127.0.0.1:{}", port + page - PORTS[0]))
         };
-        (0..).zip(PORTS).map(pair)
+        PORTS.into_iter().map(pair)
     }
 
     /// A command of the page, as it is for this cluster.
@@ -127,18 +132,18 @@ struct Shell {
 }
 
 impl Shell {
-    /// In a folder, where the program is called `holdfast` and the cluster `holdfast-dev`, as on
-    /// the page.
-    fn start(folder: &Path, dev: &Dev) -> Self {
+    /// In a folder, where the program is called `holdfast`, as on the page.
+    fn start(folder: &Path, port: u16) -> Self {
         let programs = folder.join("bin");
         fs::create_dir(&programs).unwrap();
         symlink(env!("CARGO_BIN_EXE_holdfast"), programs.join("holdfast")).unwrap();
-        symlink(dev.dir(), folder.join("holdfast-dev")).unwrap();
         let path = env::var("PATH").unwrap();
-        let mut command = Command::new("bash");
+        let mut command = Command::new("timeout");
         without_flags(&mut command)
+            .args([SHELL_SECONDS_MAX, "bash"])
+            .env("HOLDFAST_ELECTION_TIMEOUT", ELECTION_TIMEOUT)
             .env("PATH", format!("{}:{path}", programs.display()))
-            .env("HOLDFAST_MASTER", format!("127.0.0.1:{}", dev.port))
+            .env("HOLDFAST_MASTER", format!("127.0.0.1:{port}"))
             .current_dir(folder)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
@@ -146,7 +151,7 @@ impl Shell {
         let input = process.stdin.take().unwrap();
         let output = BufReader::new(process.stdout.take().unwrap());
         let mut shell = Self { process, input, output };
-        shell.run("exec 2>&1");
+        shell.run("exec 2>&1; trap 'jobs -rp | xargs -r kill' EXIT");
         shell
     }
 
@@ -168,28 +173,39 @@ impl Shell {
     }
 }
 
-/// Only where the tools of the page are installed; without them a run says so in one line.
-#[tokio::test]
-async fn the_tour_is_true() {
-    for tool in ["bash", "curl", "jq"] {
+/// Replays a part of the page, with its first port at `port`. Only where its tools are installed;
+/// without them a run says so in one line.
+fn replay(heading: &str, folder: &Path, port: u16) {
+    for tool in ["bash", "curl", "jq", "openssl"] {
         if let Err(error) = Command::new(tool).arg("--version").output() {
-            writeln!(std::io::stdout(), "tour: not run: {tool}: {error}").unwrap();
+            eprintln!("tour: not run: {tool}: {error}");
             return;
         }
     }
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/tour.md"));
-    let steps = steps(&page.unwrap());
+    let page = include_str!("../../docs/tour.md");
+    let steps = steps(page.split("\n## ").find(|part| part.starts_with(heading)).unwrap());
     assert!(steps.len() > 10, "the commands are not where this test looks: {steps:#?}");
-    // The page speaks to whoever leads: a busy machine must not change that.
-    let dev = Dev::start_with(3, 2, &["--master-flag=election-timeout=2s"]);
-    let folder = tempfile::tempdir().unwrap();
-    let mut shell = Shell::start(folder.path(), &dev);
-    let mut comparison = Comparison::new(dev.port);
+    let mut shell = Shell::start(folder, port);
+    let mut comparison = Comparison::new(port);
     for step in &steps {
         let said = shell.run(&comparison.here(&step.command));
         comparison.check(step, &said);
     }
     shell.end();
+}
+
+#[tokio::test]
+async fn the_tour_with_curl_is_true() {
+    let dev =
+        Dev::start_with(3, 2, &[&format!("--master-flag=election-timeout={ELECTION_TIMEOUT}")]);
+    let folder = tempfile::tempdir().unwrap();
+    symlink(dev.dir(), folder.path().join("holdfast-dev")).unwrap();
+    replay("With curl", folder.path(), dev.port);
+}
+
+#[test]
+fn the_tour_of_a_secured_cluster_is_true() {
+    replay("A secured cluster", tempfile::tempdir().unwrap().path(), free_port());
 }
 
 #[test]
