@@ -1,10 +1,11 @@
-//! Logs and panics of this process. Lines go to standard error; `HOLDFAST_LOG` filters them.
+//! Logs and panics of this process. Lines go to standard error; `HOLDFAST_LOG` filters them, and
+//! `HOLDFAST_LOG_FORMAT` says how they look.
 
 use std::io::{self, IsTerminal as _};
 
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
+use tracing_subscriber::{EnvFilter, Layer as _, Registry, fmt, reload};
 
 use crate::exit::Failure;
 use crate::progress::Above;
@@ -16,6 +17,7 @@ pub(crate) fn server_default() -> String {
 }
 
 const FILTER_VARIABLE: &str = "HOLDFAST_LOG";
+const FORMAT_VARIABLE: &str = "HOLDFAST_LOG_FORMAT";
 
 /// The parts of this program that say more when they are asked to. Libraries do not: lines of
 /// theirs may hold what clients send, with their secrets.
@@ -54,8 +56,16 @@ pub(crate) fn start(default: &str) -> Result<Filter, Failure> {
         ))
     })?;
     let (filter, handle) = reload::Layer::new(filter);
-    let lines = fmt::layer().compact().with_writer(|| Above);
-    let lines = lines.with_ansi(io::stderr().is_terminal());
+    let lines = fmt::layer().with_writer(|| Above);
+    let lines = match std::env::var(FORMAT_VARIABLE).unwrap_or_default().as_str() {
+        "" | "text" => lines.compact().with_ansi(io::stderr().is_terminal()).boxed(),
+        "json" => lines.json().flatten_event(true).with_span_list(false).boxed(),
+        other => {
+            return Err(Failure::Usage(format!(
+                "environment variable {FORMAT_VARIABLE}: expected text or json, found '{other}'"
+            )));
+        }
+    };
     tracing_subscriber::registry().with(filter).with(lines).init();
     Ok(Filter { handle, directives: directives.to_owned(), level: edge::verbosity::level() })
 }

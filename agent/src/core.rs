@@ -160,6 +160,10 @@ impl Core {
     pub(crate) fn agent_id(&self) -> Option<&AgentId> {
         self.agent_id.as_ref()
     }
+    /// The highest fence that it has obeyed.
+    pub(crate) fn fence(&self) -> Option<&Fence> {
+        self.fence.as_ref()
+    }
     /// Who the agent is.
     pub(crate) fn identity(&self) -> &Identity {
         &self.identity

@@ -15,8 +15,8 @@ pub use rustix::process::Signal;
 /// them: its stored arguments alone say how it runs, today and when it is started again.
 const FLAG_ENVIRONMENT: &str = "HOLDFAST_";
 
-/// The one variable of that prefix that is passed on: the log filter.
-const LOG_ENVIRONMENT: &str = "HOLDFAST_LOG";
+/// The variables of that prefix that are passed on: what is logged, and how.
+const LOG_ENVIRONMENT: [&str; 2] = ["HOLDFAST_LOG", "HOLDFAST_LOG_FORMAT"];
 
 /// Clock ticks between the kernel's start and the start of process `pid`; none when there is no
 /// such process, or only its remains. A zombie whose other threads are still ending is no remains:
@@ -99,7 +99,7 @@ pub fn spawn(argv: &[String], log: &Path) -> io::Result<Child> {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let is_flag = name.to_str().is_some_and(|name| name.starts_with(FLAG_ENVIRONMENT));
-        if is_flag && name != LOG_ENVIRONMENT {
+        if is_flag && !LOG_ENVIRONMENT.iter().any(|passed| name == *passed) {
             command.env_remove(name);
         }
     }

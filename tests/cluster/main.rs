@@ -11,6 +11,7 @@ mod authority;
 mod backups;
 mod harness;
 mod load;
+mod logs;
 
 mod bad_input;
 mod bundle;

@@ -18,7 +18,7 @@ use resources::time::Timestamp;
 use super::abort;
 use super::handle::{ExecutorRefusal, Input, Signal, State, Stream, StreamId, Subscription};
 use super::lookout::{self, Lookout, Missing};
-use super::notes::{changes_surroundings, ends_executor, note};
+use super::notes::{changes_surroundings, ends_executor};
 use super::view::{ExecutorView, TaskView, View};
 use crate::checkpoint::Checkpoint;
 use crate::core::Core;
@@ -209,8 +209,7 @@ impl Desk {
                 }
                 self.counters.checkpoints += 1;
                 self.counters.checkpoint_time += begun.elapsed();
-                writes.iter().for_each(|row| note(row, &mut self.counters));
-                writes.iter().for_each(|row| self.note_end(row));
+                self.note(&writes);
                 if writes.iter().any(changes_surroundings) {
                     self.look_around();
                 }

@@ -1,7 +1,8 @@
 //! What of a checkpoint is told to the log and to the metrics. Next: `driver/handle.rs`.
 
-use tracing::{debug, info};
+use tracing::{debug, info, info_span};
 
+use resources::id::AgentId;
 use resources::message::{Outcome, Settled};
 
 use super::desk::Desk;
@@ -11,8 +12,19 @@ use crate::core::tasks::row::TaskName;
 use crate::metrics::Counters;
 
 impl Desk {
+    /// Tells of rows that are durable now, with whose they are and under which leader.
+    pub(super) fn note(&mut self, writes: &[Write]) {
+        let agent_id = self.core.agent_id().map(AgentId::as_str);
+        let term = self.core.fence().map(|fence| fence.term.0);
+        let _checkpoint = info_span!("checkpoint", agent_id, term).entered();
+        for write in writes {
+            note(write, &mut self.counters);
+            self.note_end(write);
+        }
+    }
+
     /// An end is told once, however often its row is written.
-    pub(super) fn note_end(&mut self, write: &Write) {
+    fn note_end(&mut self, write: &Write) {
         match write {
             Write::Tasks(TaskWrite::Status(name, row))
                 if row.state.is_terminal() && self.ended.insert(name.clone()) =>
@@ -43,7 +55,7 @@ pub(super) fn ends_executor(write: &Write) -> bool {
 }
 
 /// What a user may ask about later: volumes, and orders that failed.
-pub(super) fn note(write: &Write, counters: &mut Counters) {
+fn note(write: &Write, counters: &mut Counters) {
     match write {
         Write::Settle(ended) => {
             let Settled { seq, operation_id, outcome } = &ended.settled;

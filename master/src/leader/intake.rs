@@ -3,6 +3,7 @@
 
 use raft::AppliedBatch;
 use resources::id::StreamId;
+use resources::id::Term;
 use tokio::task::JoinError;
 
 use super::event::{Event, SessionId};
@@ -115,21 +116,21 @@ impl Leader {
 }
 
 /// The effects of an applied entry, and a line in the log for those that operators look for.
-pub(super) fn noted(applied: AppliedBatch<Replica>) -> Event {
-    let index = applied.index.0;
+pub(super) fn noted(applied: AppliedBatch<Replica>, term: Option<Term>) -> Event {
+    let (index, term) = (applied.index.0, term.map(|term| term.0));
     let effects: Vec<Effect> =
         applied.outcomes.into_iter().flat_map(|(_, effects)| effects).collect();
     for effect in &effects {
         let Effect::Change(change) = effect else { continue };
         match change {
-            Change::AlarmRaised(_) => tracing::error!(index, "{change}"),
-            Change::AgentUnreachable(_) => tracing::warn!(index, "{change}"),
+            Change::AlarmRaised(_) => tracing::error!(term, index, "{change}"),
+            Change::AgentUnreachable(_) => tracing::warn!(term, index, "{change}"),
             Change::AgentAway(_)
             | Change::OperationSettled(..)
             | Change::TransactionMoved(..)
             | Change::TaskAdded(..)
             | Change::TaskMoved(..) => {
-                tracing::debug!(index, "{change}");
+                tracing::debug!(term, index, "{change}");
             }
             Change::ClusterFormed(_)
             | Change::LeaderAnnounced(..)
@@ -157,7 +158,7 @@ pub(super) fn noted(applied: AppliedBatch<Replica>) -> Event {
             | Change::PurgeLeft(..)
             | Change::PurgeCancelled(_)
             | Change::GuardUpdated(_)
-            | Change::MachinesUp(_) => tracing::info!(index, "{change}"),
+            | Change::MachinesUp(_) => tracing::info!(term, index, "{change}"),
         }
     }
     Event::Applied { effects }

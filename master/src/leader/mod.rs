@@ -241,7 +241,7 @@ impl Leader {
                     }
                     self.leadership_changed(&mut events);
                 }
-                Some(applied) = next(&mut self.sink) => events.push(noted(applied)),
+                Some(applied) = next(&mut self.sink) => events.push(noted(applied, self.core.term())),
                 Some(job) = self.jobs.join_next() => self.finished(job, &mut events),
                 Some(reader) = self.readers.join_next() => self.session_ended(reader, &mut events),
                 Some(watcher) = self.watchers.join_next() => {
@@ -266,7 +266,7 @@ impl Leader {
     async fn gather(&mut self, events: &mut Vec<Event>) {
         for turn in 0..=GATHERING_TURNS {
             while let Some(applied) = self.sink.as_mut().and_then(|sink| sink.try_recv().ok()) {
-                events.push(noted(applied));
+                events.push(noted(applied, self.core.term()));
             }
             while let Some(job) = self.jobs.try_join_next() {
                 self.finished(job, events);

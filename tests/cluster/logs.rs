@@ -1,0 +1,35 @@
+//! What processes log, for programs that read it.
+
+use std::fs;
+
+use chaos::cluster::Member;
+use serde_json::Value;
+
+use crate::harness::{Dev, assert_success, command, errors, holdfast, reserved, volume};
+
+#[tokio::test]
+async fn lines_are_json_on_request_and_name_their_term() {
+    let mut dev = Dev::start(1, 1);
+    let dir = format!("--dir={}", dev.dir().display());
+    assert_success(&holdfast(&["dev", "stop", &dir]));
+    dev.cluster.members().for_each(|member| fs::remove_file(dev.cluster.log(member)).unwrap());
+    let start =
+        |form| command(&["dev", "--detach", &dir]).env("HOLDFAST_LOG_FORMAT", form).output();
+    let refused = start("xml").unwrap();
+    assert_eq!(refused.status.code(), Some(2), "{}", errors(&refused));
+    assert_success(&start("json").unwrap());
+
+    assert_success(&dev.resume());
+    dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await.expect("disk", 202, "");
+    dev.call(0, "CREATE_VOLUMES", &[volume("v1", 64.0)]).await.expect("v1", 202, "");
+    let line = |member, words: &str| {
+        let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
+        let mut lines = log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        lines.find(|line| line["message"].as_str().unwrap().contains(words)).expect(words)
+    };
+    let term = &dev.read("/api/v1/server").await["term"];
+    assert_eq!(&line(Member::Master(0), "is back")["term"], term);
+    let created = line(Member::Agent(0), "volume created");
+    assert_eq!(&created["span"]["term"], term);
+    assert_eq!(created["span"]["agent_id"], dev.agent_id(0).await);
+}
