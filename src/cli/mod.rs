@@ -69,7 +69,7 @@ const WITHOUT_CLUSTER: [&str; 4] = ["context", "recover", "man", "completion"];
 
 /// Raft-replicated cluster master for dynamic reservations and persistent volumes
 #[derive(Debug, Parser)]
-#[command(name = "holdfast", version, disable_help_subcommand = true)]
+#[command(name = "holdfast", bin_name = "holdfast", version, disable_help_subcommand = true)]
 #[command(after_help = "Example: holdfast --master 10.0.0.1:5050,10.0.0.2:5050 status")]
 struct Cli {
     #[command(flatten)]

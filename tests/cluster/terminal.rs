@@ -94,6 +94,34 @@ async fn colours_are_for_terminals() {
 }
 
 #[tokio::test]
+async fn tables_fit_80_columns() {
+    let dev = Dev::start_with(1, 1, &["--master-flag=audit-trail-mb=1"]);
+    let (operator, long) = (Operator::of(&dev), "long".repeat(25));
+    let wanted = format!("--role {long} --resources cpus:1;mem:64;disk:64");
+    let volume = format!("--agent S0 --role {long} --id {long}");
+    operator.text(&format!("reservation create --agent S0 {wanted}"));
+    operator.text(&format!("volume create {volume} --size 8 --path {long} --wait"));
+    operator.text(&format!("weight set {long}=2"));
+    operator.text(&format!("purge label {long} --yes"));
+    let nouns = "agent reservation volume operation framework task role quota weight purge \
+                 server audit";
+    let others = [
+        "status".to_owned(),
+        "maintenance status".to_owned(),
+        format!("purge role {long} --dry-run"),
+        "explain reservation --role ads --resources cpus:999".to_owned(),
+    ];
+    for line in nouns.split(' ').map(|noun| format!("{noun} list")).chain(others) {
+        let master = &dev.cluster.masters()[0];
+        let typed = format!("stty cols 80 && NO_COLOR=1 holdfast --master {master} {line}");
+        let Some(mut terminal) = Terminal::open(&format!("{typed} && echo DONE")) else { return };
+        assert!(terminal.shows("DONE"), "{line}: {}", terminal.shown);
+        let widest = terminal.shown.lines().map(|shown| shown.chars().count()).max();
+        assert!(widest <= Some(80), "{line}:\n{}", terminal.shown);
+    }
+}
+
+#[tokio::test]
 async fn what_takes_long_is_told() {
     let dev = Dev::start(1, 1);
     let agent = dev.agent_id(0).await;

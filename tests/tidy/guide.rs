@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::{assert_none, root};
 
+const CONTRACT: &str = include_str!("../data/design/contract.md");
 const GUIDE: &str = "docs/operations.md";
 const RULES: &str = "packaging/prometheus/alerts.yml";
 const CASES: &str = "packaging/prometheus/alerts.test.yml";
@@ -168,6 +169,59 @@ fn commands_and_flags_of_the_pages_exist() {
         }
     }
     assert_none("commands and flags", &found);
+}
+
+/// The flags that a text names; `--tls-*` stands for all that begin so.
+fn flags_in(text: &str) -> Vec<&str> {
+    let words = text.split(|c: char| !(c.is_ascii_lowercase() || "-*".contains(c)));
+    words.filter(|word| word.starts_with("--") && !word.starts_with("---")).collect()
+}
+
+#[test]
+fn commands_and_flags_of_the_contract_exist() {
+    let manual = Manual::of_the_program();
+    let part = |heading| CONTRACT.split("\n## ").find(|part| part.starts_with(heading)).unwrap();
+    let mut promised = Vec::new();
+    for (heading, command) in [("`holdfast master", "master"), ("`holdfast agent", "agent")] {
+        let cells =
+            part(heading).lines().filter_map(|row| row.strip_prefix("| ")?.split(" | ").next());
+        promised.extend(cells.flat_map(flags_in).map(|flag| (command.to_owned(), flag)));
+    }
+    let synopsis = part("`holdfast dev").lines().nth(1).unwrap();
+    promised.extend(flags_in(synopsis).into_iter().map(|flag| ("dev".to_owned(), flag)));
+    let (_, commands) = part("Operator commands").split_once(".\n`status` · ").unwrap();
+    let (commands, of_mutating) = commands.split_once("Every mutating command").unwrap();
+    for (span, _) in code(commands) {
+        let (noun, rest) = span.split_once(' ').unwrap_or((span, ""));
+        let verbs = rest.split('|').filter(|verb| verb.starts_with(char::is_lowercase));
+        promised.extend(verbs.map(|verb| (format!("{noun} {verb}"), "--help")));
+        promised.push((noun.to_owned(), flags_in(rest).pop().unwrap_or("--help")));
+    }
+    for destructive in ["volume destroy", "agent gone", "purge role"] {
+        promised.extend(flags_in(of_mutating).into_iter().map(|it| (destructive.to_owned(), it)));
+    }
+    assert!(promised.len() > 100, "the contract is not as this test reads it: {promised:?}");
+    promised.retain(|(command, flag)| {
+        let mut known =
+            manual.0.get(&format!("holdfast {command}")).into_iter().flat_map(Flags::keys);
+        !known.any(|it| flag.strip_suffix('*').map_or(it == flag, |begin| it.starts_with(begin)))
+    });
+    assert_eq!(promised, [], "the contract has these, and the program has not");
+}
+
+/// Both are made of the same definitions, by different ways.
+#[test]
+fn help_names_the_flags_of_the_manual() {
+    let mut found = Vec::new();
+    for (command, flags) in &Manual::of_the_program().0 {
+        let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+        let help = program.args(command.split(' ').skip(1)).arg("--help").output().unwrap().stdout;
+        let help = String::from_utf8(help).unwrap();
+        let wanted = flags.keys().filter(|flag| !["-h", "--help"].contains(&flag.as_str()));
+        let wanted = wanted.cloned().chain([format!("Usage: {command}")]);
+        found.extend(wanted.filter(|it| !help.contains(it)).map(|it| format!("{command}: {it}")));
+    }
+    assert_none("missing in --help", &found);
 }
 
 #[test]

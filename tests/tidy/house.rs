@@ -117,7 +117,8 @@ fn changed(copies: &Path, originals: &Path, ours: &[&str]) -> Vec<String> {
 #[test]
 fn copies_of_what_others_own_are_like_their_originals() {
     let shared = root().join("../shared");
-    let folders: [(&str, &str, &[&str]); 3] = [
+    let folders: [(&str, &str, &[&str]); 4] = [
+        ("tests/data/design", "design", &[]),
         ("tests/data/conformance", "conformance", &[]),
         ("tests/conformance", "conformance", &["README.md"]),
         ("tests/clients", "clients", &["README.md"]),
