@@ -368,4 +368,6 @@ fn text(path: &Path) -> String {
 }
 
 #[cfg(test)]
+mod damage_tests;
+#[cfg(test)]
 mod tests;

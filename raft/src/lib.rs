@@ -68,6 +68,8 @@ mod upkeep;
 mod watchdog;
 
 #[cfg(test)]
+mod damage_tests;
+#[cfg(test)]
 mod journal_tests;
 #[cfg(test)]
 mod storage_tests;

@@ -175,7 +175,7 @@ fn with_journal(
     Ok(total)
 }
 
-fn decode<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, LoadError> {
+pub(super) fn decode<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, LoadError> {
     rmp_serde::from_slice(bytes).map_err(|error| LoadError::Corrupt(format!("{what}: {error}")))
 }
 

@@ -3,7 +3,7 @@
 //! holdfast-master --test scripts` writes what comes out; re-record only what you can explain.
 //! Reading order: `notation.rs`, `lines.rs`, `agents.rs`, `schedulers.rs`, `tenure.rs`, `state.rs`,
 //! `allocator.rs`, `allocator_laws.rs`, `leader.rs`, `model.rs`, `machine.rs`, `arrivals.rs`,
-//! `reports.rs`, `compat.rs`.
+//! `reports.rs`, `compat.rs`, `damaged.rs`.
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
 mod agents;
@@ -11,6 +11,9 @@ mod allocator;
 mod allocator_laws;
 mod arrivals;
 mod compat;
+#[path = "../../../proto/tests/wire/damage.rs"]
+mod damage;
+mod damaged;
 mod leader;
 mod lines;
 mod machine;

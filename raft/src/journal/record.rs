@@ -113,7 +113,10 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::damage_tests::damage::{bounded, config, damaged};
 
     fn all() -> Vec<Record> {
         let bytes = Bytes::from_static;
@@ -144,6 +147,23 @@ mod tests {
             \x06\0\0\0\x08\0\0\0\0\0\0\0\x03keyvalue";
         assert_eq!(found, golden);
         assert_eq!(Record::take_all(Bytes::from_static(golden)).unwrap(), all());
+    }
+
+    proptest! {
+        #![proptest_config(config())]
+
+        #[test]
+        fn damaged_records(bytes in damaged(all().iter().map(|record| {
+            let mut bytes = Vec::new();
+            record.put(&mut bytes);
+            bytes
+        }).collect())) {
+            if let Ok(records) = bounded(|| Record::take_all(bytes.into())) {
+                let mut written = Vec::new();
+                records.iter().for_each(|record| record.put(&mut written));
+                prop_assert_eq!(Record::take_all(written.into()).unwrap(), records);
+            }
+        }
     }
 
     #[test]

@@ -1,0 +1,56 @@
+//! Log entries and snapshots as a broken disk gives them: none makes a master panic or ask for
+//! memory without bound, and a state that is taken for one is whole.
+
+use std::fs;
+use std::path::Path;
+
+use master::state::codec;
+use master::state::command::Command;
+use master::state::{Moment, State};
+use proptest::prelude::*;
+use resources::id::LogIndex;
+use resources::time::Timestamp;
+
+use crate::damage::{bounded, config, damaged};
+
+/// The golden files whose names begin so.
+fn golden(series: &str) -> Vec<Vec<u8>> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts/compat");
+    let mut paths: Vec<_> =
+        fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
+    paths.sort();
+    let is_wanted = |path: &Path| path.file_name().unwrap().to_str().unwrap().starts_with(series);
+    paths.into_iter().filter(|path| is_wanted(path)).map(|path| fs::read(path).unwrap()).collect()
+}
+
+fn state() -> State {
+    codec::thaw(std::iter::once(golden("snapshot-1-frameworks").remove(0))).unwrap()
+}
+
+proptest! {
+    #![proptest_config(config())]
+
+    /// What can be read can be applied, whatever it asks for, and leaves a state that can be kept.
+    #[test]
+    fn commands(bytes in damaged(golden("command-"))) {
+        bounded(|| {
+            let Ok(command) = rmp_serde::from_slice::<Command>(&bytes) else { return };
+            let mut state = state();
+            let at = Timestamp::from_nanos(90_000_000_000);
+            state.apply(Moment { index: LogIndex(90), clock: at, wall: at }, &command);
+            let frozen = state.freeze();
+            let kept = codec::chunks(&frozen);
+            assert_eq!(codec::thaw(kept).unwrap(), state);
+        });
+    }
+
+    #[test]
+    fn snapshots(bytes in damaged(golden("snapshot-"))) {
+        bounded(|| {
+            let Ok(state) = codec::thaw(std::iter::once(bytes)) else { return };
+            let frozen = state.freeze();
+            let kept = codec::chunks(&frozen);
+            assert_eq!(codec::thaw(kept).unwrap(), state);
+        });
+    }
+}

@@ -1,0 +1,167 @@
+//! Whatever bytes a disk or a peer gives, no decoder panics or asks for memory without bound.
+
+use proptest::prelude::*;
+use prost::Message;
+use proto::holdfast::raft as wire;
+use resources::time::Timestamp;
+use sha2::{Digest as _, Sha256};
+
+use self::damage::{bounded, config, damaged};
+use crate::archive::Archive;
+use crate::codec;
+use crate::machine::Batch;
+use crate::snapshot::{Head, checksum};
+use crate::storage_tests::Sum;
+
+#[path = "../../proto/tests/wire/damage.rs"]
+pub(crate) mod damage;
+
+fn id(index: u64) -> wire::LogId {
+    wire::LogId { term: 3, index }
+}
+
+fn vote() -> wire::Vote {
+    wire::Vote { term: 3, node: 2, committed: true }
+}
+
+fn membership() -> wire::Membership {
+    let member = |node| wire::Member { node, address: format!("h{node}:6050"), store: node * 7 };
+    let voters = vec![wire::VoterSet { nodes: vec![1, 2, 3] }, wire::VoterSet { nodes: vec![2] }];
+    wire::Membership { voters, members: (1..=4).map(member).collect() }
+}
+
+fn batch() -> Vec<u8> {
+    let (at, wall) = (Timestamp::from_nanos(7), Timestamp::from_nanos(9));
+    codec::encode_batch(&Batch { at, wall, commands: vec![1_u64, 1 << 40] }).to_vec()
+}
+
+fn entries() -> Vec<wire::Entry> {
+    use wire::entry::Payload;
+    let payloads = [
+        Payload::Blank(wire::Blank {}),
+        Payload::Batch(batch().into()),
+        Payload::Membership(membership()),
+    ];
+    let entry = |(index, payload)| wire::Entry {
+        version: codec::ENTRY_VERSION,
+        id: Some(id(index)),
+        payload: Some(payload),
+    };
+    (5..).zip(payloads).map(entry).collect()
+}
+
+fn head(chunks: &[Vec<u8>]) -> wire::SnapshotHead {
+    let sums: Vec<u8> = chunks.iter().flat_map(|chunk| checksum(chunk)).collect();
+    wire::SnapshotHead {
+        version: 1,
+        last: Some(id(9)),
+        membership: Some(wire::StoredMembership {
+            at: Some(id(2)),
+            membership: Some(membership()),
+        }),
+        digest: vec![4; 32].into(),
+        chunks: chunks.len() as u64,
+        length: chunks.concat().len() as u64,
+        checksum: checksum(&sums).to_vec().into(),
+    }
+}
+
+/// What peers say to each other.
+fn messages() -> Vec<Vec<u8>> {
+    use wire::{append_response, transfer_response};
+    let append = wire::AppendRequest {
+        vote: Some(vote()),
+        previous: Some(id(4)),
+        entries: entries(),
+        committed: Some(id(4)),
+    };
+    let conflict = append_response::Result::Conflict(id(4));
+    let behind = wire::NotFlushed { expected: Some(id(4)), actual: None };
+    let behind = transfer_response::Result::NotFlushed(behind);
+    vec![
+        append.encode_to_vec(),
+        wire::AppendResponse { result: Some(conflict) }.encode_to_vec(),
+        wire::VoteRequest { vote: Some(vote()), last_log: Some(id(9)), leadership_transfer: true }
+            .encode_to_vec(),
+        wire::VoteResponse { vote: Some(vote()), granted: true, last_log: Some(id(9)) }
+            .encode_to_vec(),
+        wire::TransferRequest { from: Some(vote()), to: 3, last_log: Some(id(9)) }.encode_to_vec(),
+        wire::TransferResponse { result: Some(behind) }.encode_to_vec(),
+        head(&[vec![1; 8]]).encode_to_vec(),
+    ]
+}
+
+/// A backup, as `archive.rs` lays it out.
+fn archive() -> Vec<u8> {
+    let chunks = [vec![0, 0, 0, 0, 0, 0, 0, 42], vec![7; 30]];
+    let mut bytes = b"holdfast snapshot 1\n".to_vec();
+    let put = |bytes: &mut Vec<u8>, message: &[u8]| {
+        bytes.extend(u32::try_from(message.len()).unwrap().to_be_bytes());
+        bytes.extend(message);
+    };
+    put(&mut bytes, &head(&chunks).encode_to_vec());
+    for (data, number) in chunks.iter().zip(0..) {
+        let checksum = checksum(data).to_vec().into();
+        let chunk = wire::SnapshotChunk { number, data: data.clone().into(), checksum };
+        put(&mut bytes, &chunk.encode_to_vec());
+    }
+    let whole = Sha256::digest(&bytes);
+    put(&mut bytes, &whole);
+    bytes
+}
+
+proptest! {
+    #![proptest_config(config())]
+
+    #[test]
+    fn entries_of_the_log(
+        bytes in damaged(entries().iter().map(Message::encode_to_vec).collect()),
+    ) {
+        bounded(|| {
+            if let Ok(entry) = codec::decode_entry::<Sum>(&bytes) {
+                let written = codec::encode_entry::<Sum>(&entry);
+                let read = codec::decode_entry::<Sum>(&written).unwrap();
+                assert_eq!(codec::encode_entry::<Sum>(&read), written);
+            }
+        });
+    }
+
+    #[test]
+    fn batches(bytes in damaged(vec![batch()])) {
+        bounded(|| codec::decode_batch::<u64>(&bytes).is_ok());
+    }
+
+    #[test]
+    fn words_of_peers(bytes in damaged(messages())) {
+        bounded(|| {
+            if let Ok(request) = wire::AppendRequest::decode(&bytes[..]) {
+                let _whatever = codec::append_from_wire::<Sum>(request);
+            }
+            if let Ok(response) = wire::AppendResponse::decode(&bytes[..]) {
+                let _whatever = codec::appended_from_wire::<Sum>(response);
+            }
+            if let Ok(request) = wire::VoteRequest::decode(&bytes[..]) {
+                let _whatever = codec::vote_request_from_wire::<Sum>(&request);
+            }
+            if let Ok(response) = wire::VoteResponse::decode(&bytes[..]) {
+                let _whatever = codec::vote_response_from_wire::<Sum>(&response);
+            }
+            if let Ok(request) = wire::TransferRequest::decode(&bytes[..]) {
+                let _whatever = codec::transfer_from_wire::<Sum>(&request);
+            }
+            if let Ok(response) = wire::TransferResponse::decode(&bytes[..]) {
+                let _whatever = codec::transferred_from_wire::<Sum>(response);
+            }
+            if let Ok(head) = wire::SnapshotHead::decode(&bytes[..]) {
+                let _whatever = Head::from_wire(head);
+            }
+        });
+    }
+
+    /// A backup that was changed is no backup.
+    #[test]
+    fn backups(bytes in damaged(vec![archive()])) {
+        let read = bounded(|| Archive::read(bytes.as_slice()).is_ok());
+        prop_assert_eq!(read, bytes == archive());
+    }
+}
