@@ -202,7 +202,7 @@ async fn benches_of_calls_leave_everything_as_it_was() {
 
 /// The emulated agents get all they should, and come back to another leader.
 #[tokio::test]
-async fn bench_of_agents_comes_to_its_end() {
+async fn s02_a_herd_of_agents_comes_back_without_a_log_entry() {
     let dev = Dev::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
     let dir = dev.dir();
     let counts = ["--count=20", "--reservations=2", "--tasks=2"];

@@ -125,7 +125,7 @@ fn code(text: &str) -> Vec<(&str, bool)> {
 
 /// The words behind each `holdfast` that is called in a line of a shell.
 fn calls(line: &str) -> Vec<Vec<&str>> {
-    let goes_on = |word: &&str| !["|", "&", "&&", "<", "<<<", ">"].contains(word);
+    let goes_on = |word: &&str| !word.starts_with(['|', '&', '<', '>']);
     let words: Vec<&str> = line.split_whitespace().take_while(|word| *word != "#").collect();
     let mut calls = Vec::new();
     for (place, word) in words.iter().enumerate() {

@@ -4,13 +4,12 @@
 //! `options.rs`, `permit.rs`, `execute.rs`, `room.rs`, `dry_run.rs`, `bulk.rs`, `offers.rs`,
 //! `usage.rs`, `picture.rs` (what a read shows), `operator.rs` with `answers.rs`, `events/mod.rs`
 //! (SUBSCRIBE) with `records.rs`, `explain.rs`, `legacy.rs`, `teardown.rs`, `administer.rs`,
-//! `safeguard.rs`, `leases.rs`, `purges.rs`,
-//! `rules.rs`, `quota.rs`, `weights.rs`, `maintenance.rs`, `transaction.rs`,
-//! `scheduler/mod.rs`, `process.rs` (this process), `document.rs` (large answers), `dump.rs`,
-//! `read.rs` with `shapes.rs`, `roles.rs` and `about.rs`, `extension.rs`, `selection.rs`,
-//! `glance.rs`, `inventory.rs`, `acls.rs`, `refusals.rs`, `audit.rs`, `servers.rs` (the masters),
-//! `snapshot.rs`, `staleness.rs`, `mutating.rs`, `service.rs` (which thread answers), `line.rs` and
-//! `server.rs` (sockets).
+//! `safeguard.rs`, `leases.rs`, `purges.rs`, `rules.rs`, `quota.rs`, `weights.rs`,
+//! `maintenance.rs`, `transaction.rs`, `scheduler/mod.rs`, `process.rs` (this process),
+//! `document.rs` (large answers), `dump.rs`, `read.rs` with `shapes.rs`, `roles.rs` and `about.rs`,
+//! `extension.rs`, `selection.rs`, `glance.rs`, `inventory.rs`, `acls.rs`, `refusals.rs`,
+//! `audit.rs`, `servers.rs` (the masters), `snapshot.rs`, `staleness.rs`, `mutating.rs`,
+//! `service.rs` (which thread answers), `line.rs` and `server.rs` (sockets).
 
 mod about;
 mod acls;

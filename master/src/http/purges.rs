@@ -1,5 +1,5 @@
-//! `/api/v1/purges` (docs, Keeping and giving back): begin a purge or see what it would take, follow
-//! it, stop it. Must not decide what it takes. Next: `rules.rs`.
+//! `/api/v1/purges` (docs, Keeping and giving back): begin a purge or see what it would take,
+//! follow it, stop it. Must not decide what it takes. Next: `rules.rs`.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! When absent agents are forgotten: those that have been for too long, and of the others the
 //! longest absent ones beyond a number. Whether nothing hangs on one the state decides. Ages are by
 //! wall time, which is the same under every leader: where a clock is wrong an agent is forgotten
-//! too early or too late, and nothing is lost by that. Must not touch the state. Next: `reclaiming.rs`.
+//! too early or too late, and nothing is lost by that. Must not touch the state. Next:
+//! `reclaiming.rs`.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,

@@ -7,8 +7,8 @@
 //! `decided.rs`, `applied.rs`, `agents.rs`, `rules.rs`, `calls.rs`, `explaining.rs`,
 //! `subscribing.rs`, `scheduling.rs`, `accepting.rs`, `answers.rs`, and what they keep:
 //! `sessions.rs`, `liveness.rs`, `frameworks.rs`, `offers.rs`, `inverse.rs`, `tasks.rs`,
-//! `feedback.rs`, `reclaiming.rs`, `counts.rs`; `messages.rs`, `constraints.rs`, `display.rs`; then the
-//! shell: `intake.rs`, `turn.rs`, `office.rs`, `clock.rs`, `propose.rs` (times, ids, batches),
+//! `feedback.rs`, `reclaiming.rs`, `counts.rs`; `messages.rs`, `constraints.rs`, `display.rs`; then
+//! the shell: `intake.rs`, `turn.rs`, `office.rs`, `clock.rs`, `propose.rs` (times, ids, batches),
 //! `outbox.rs`, `streams.rs`, `waiting.rs`.
 
 mod accepting;
@@ -241,7 +241,9 @@ impl Leader {
                     }
                     self.leadership_changed(&mut events);
                 }
-                Some(applied) = next(&mut self.sink) => events.push(noted(applied, self.core.term())),
+                Some(applied) = next(&mut self.sink) => {
+                    events.push(noted(applied, self.core.term()));
+                }
                 Some(job) = self.jobs.join_next() => self.finished(job, &mut events),
                 Some(reader) = self.readers.join_next() => self.session_ended(reader, &mut events),
                 Some(watcher) = self.watchers.join_next() => {

@@ -17,15 +17,15 @@ use super::event::{Action, Origin, Proposal};
 use crate::state::command::Standing;
 use crate::state::{Agent, State};
 
-/// How often it is looked: a look passes by every agent.
+/// How often it is looked while nothing goes on: a look passes by every agent.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Commands that one look proposes.
-const PROPOSALS_MAX: usize = 256;
+/// A look ends once it has found so much to do: calls wait while that is applied.
+const STEPS_MAX: usize = 1_024;
 
 /// Looks for it now and then.
 #[derive(Debug, Default)]
 pub(super) struct Reclaimer {
-    /// Cluster time of the next look; none when a term has just begun.
+    /// Cluster time of the next look; none for the next tick.
     next: Option<Timestamp>,
 }
 
@@ -41,11 +41,19 @@ impl Reclaimer {
             return Vec::new();
         }
         self.next = Some(now + INTERVAL);
-        let due = state.agents().flat_map(|agent| {
-            let reclaim = || Proposal::Reclaim { agent_id: agent.id.clone() };
-            trash(agent, now).chain(agent.is_reclaim_due(now).then(reclaim))
-        });
-        due.take(PROPOSALS_MAX).map(|proposal| Action::Propose(Origin::Nobody, proposal)).collect()
+        let (mut proposals, mut steps) = (Vec::new(), 0);
+        for agent in state.agents() {
+            proposals.extend(trash(agent, now).take(STEPS_MAX));
+            if let due @ 1.. = agent.steps_due(now) {
+                proposals.push(Proposal::Reclaim { agent_id: agent.id.clone() });
+                steps += due;
+                self.next = None;
+            }
+            if steps.max(proposals.len()) >= STEPS_MAX {
+                break;
+            }
+        }
+        proposals.into_iter().map(|proposal| Action::Propose(Origin::Nobody, proposal)).collect()
     }
 }
 

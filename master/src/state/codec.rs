@@ -4,7 +4,8 @@
 //!
 //! ```text
 //! Head (version, level, cluster, clock, counters)
-//! per agent, by id:  Agent · Confirmed (resource, count)* · Pending (record)* · Executor* · Tenure*
+//! per agent, by id:  Agent · Confirmed (resource, count)* · Pending (record)* · Executor*
+//!     · Tenure*
 //! Settled (number, record)*, oldest first
 //! Transaction*, by id
 //! Key*, oldest first

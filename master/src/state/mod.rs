@@ -6,10 +6,10 @@
 //! and answered), `reading` (what can be looked up), [`agents`], [`usage`] (what of one is free),
 //! [`presence`], [`activation`] and [`gone`] (their lives), [`limits`], [`keys`] (repeats),
 //! [`rules`] ([`quota`], [`weights`], [`maintenance`], [`acls`], [`owners`]), [`level`], [`audit`],
-//! [`safeguards`] and [`tenure`] (how things are kept, and how they end),
-//! [`operations`], [`checks`], [`transactions`], [`dry_run`], [`explain`], [`reservations`],
-//! [`confirm`], [`reconcile`] (what a registration comes to), [`frameworks`], [`tasks`], `judge`
-//! (ACCEPT), `feedback` (what frameworks hear of operations), [`codec`] (snapshots).
+//! [`safeguards`] and [`tenure`] (how things are kept, and how they end), [`operations`],
+//! [`checks`], [`transactions`], [`dry_run`], [`explain`], [`reservations`], [`confirm`],
+//! [`reconcile`] (what a registration comes to), [`frameworks`], [`tasks`], `judge` (ACCEPT),
+//! `feedback` (what frameworks hear of operations), [`codec`] (snapshots).
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,

@@ -22,8 +22,8 @@ struct Ask {
     body: Vec<u8>,
 }
 
-/// Calls that are right, but for an agent that is not there.
-fn operator_calls() -> Vec<Value> {
+/// Calls that are right.
+fn operator_calls(agent_id: &str) -> Vec<Value> {
     let cpus = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1.5},
         "reservations": [{"type": "DYNAMIC", "role": "ads", "principal": "ops",
             "labels": {"labels": [{"key": "k", "value": "v"}]}}]});
@@ -34,7 +34,7 @@ fn operator_calls() -> Vec<Value> {
             "volume": {"container_path": "p", "mode": "RW"}}});
     let ports = json!({"name": "ports", "type": "RANGES",
         "ranges": {"range": [{"begin": 1, "end": 5}]}});
-    let (id, machine) = (json!({"value": "S0"}), json!({"hostname": "h", "ip": "10.0.0.1"}));
+    let (id, machine) = (json!({"value": agent_id}), json!({"hostname": "h", "ip": "10.0.0.1"}));
     let time = json!({"nanoseconds": 1_000_000_000_u64});
     let reserve = json!({"type": "RESERVE", "reserve": {"resources": [cpus]}});
     let calls = [
@@ -192,7 +192,7 @@ fn headers() -> impl Strategy<Value = Vec<(&'static str, Vec<u8>)>> {
     vec((proptest::sample::select(names.to_vec()), text), 0..3)
 }
 
-fn asks() -> impl Strategy<Value = Ask> {
+fn asks(agent_id: &str) -> impl Strategy<Value = Ask> + use<> {
     let typed = |kind: &'static str| vec![("content-type", kind.as_bytes().to_vec())];
     let ask = move |path: &str, kind: &'static str, body: Vec<u8>| Ask {
         path: path.to_owned(),
@@ -211,8 +211,9 @@ fn asks() -> impl Strategy<Value = Ask> {
         "?after=%00",
         "?limit=-1&jsonp=a",
     ]);
-    let json_call = damaged(changed(operator_calls()).prop_map(text));
-    let binary_call = damaged(changed(operator_calls()).prop_map(|it| binary::<master::Call>(&it)));
+    let json_call = damaged(changed(operator_calls(agent_id)).prop_map(text));
+    let binary_call =
+        damaged(changed(operator_calls(agent_id)).prop_map(|it| binary::<master::Call>(&it)));
     let scheduler = damaged(changed(scheduler_calls()).prop_map(text));
     let scheduler_binary =
         damaged(changed(scheduler_calls()).prop_map(|it| binary::<scheduler::Call>(&it)));
@@ -255,13 +256,13 @@ fn asks() -> impl Strategy<Value = Ask> {
 async fn whatever_is_sent_is_answered() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
-    let _agent = Agent::register(&leader, "a1", "cpus:8;disk(ads):1000").await;
+    let agent = Agent::register(&leader, "a1", "cpus:8;disk(ads):1000").await;
     let cases = std::env::var("FUZZ_CASES").ok().and_then(|cases| cases.parse().ok());
     let config = Config { cases: cases.unwrap_or(CASES), ..Config::default() };
     let (http, runtime) = (client(), tokio::runtime::Handle::current());
-    let address = leader.clone();
+    let (address, agent_id) = (leader.clone(), agent.id.clone());
     let tried = tokio::task::spawn_blocking(move || {
-        TestRunner::new(config).run(&asks(), |ask| {
+        TestRunner::new(config).run(&asks(agent_id.as_str()), |ask| {
             let mut request = http.post(format!("http://{address}{}", ask.path)).body(ask.body);
             for (name, value) in ask.headers {
                 request = request.header(name, value);

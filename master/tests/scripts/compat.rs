@@ -177,6 +177,36 @@ fn snapshot_with_forgotten_agents() {
     check_snapshot("snapshot-1-forgotten.msgpack", &commands);
 }
 
+/// Safeguards, the owner guard, leases and purges.
+const TENURE: [&str; 10] = [
+    "safeguard c-S0 protect disk:10@ads#v1",
+    "safeguard c-S0 trash disk:10@ads#v2 for=60 as=ops",
+    "empty c-S0 1-3 ads/v2 until=1",
+    "guard ads",
+    "renew c-S0 cpus:1@ci^holdfast.ttl=1h",
+    "purge role ads as=ops key=k1",
+    "purge framework c-0000",
+    "purge label env:test team",
+    "cancel 2",
+    "reclaim c-S0 1-4",
+];
+
+#[test]
+fn tenure_of_version_1() {
+    check_commands("command-tenure-1", TENURE.iter());
+    let before = [
+        "form c",
+        "raise 5",
+        "register w1 declares=cpus:4;disk:100",
+        "subscribe f1 roles=ads",
+        "accept 1-1 c-0000 c-S0 ads disk:30 | reserve disk:30@ads \
+         | create disk:10@ads#v1;disk:10@ads#v2;disk:10@ads#v3",
+        "reserve c-S0 1-2 cpus:1@ci^holdfast.ttl=1h",
+        "confirm c-S0 3",
+    ];
+    check_snapshot("snapshot-1-tenure.msgpack", &[&before[..], &TENURE].concat());
+}
+
 /// Applies the commands from the beginning; the snapshot of that is the golden one.
 fn check_snapshot(name: &str, commands: &[&str]) {
     let mut state = State::default();

@@ -50,6 +50,6 @@ pub(crate) fn terms(agent: &Agent, now: Timestamp) -> Vec<String> {
         format!("holds {resource}{}{}", maker.unwrap_or_default(), lease.unwrap_or_default())
     });
     let claims = agent.claims().map(|(id, left)| format!("purge {id} claims [{left}]"));
-    let due = if agent.is_reclaim_due(now) { "something" } else { "nothing" };
+    let due = if agent.steps_due(now) > 0 { "something" } else { "nothing" };
     held.chain(claims).chain([format!("{due} is due at {now}")]).collect()
 }

@@ -37,13 +37,15 @@ pub(super) enum Step {
 }
 
 impl Agent {
-    /// Whether a lease or a purge can go on at `now`, in cluster time.
+    /// How many steps a look at `now`, in cluster time, would take for leases and purges.
     #[must_use]
-    pub fn is_reclaim_due(&self, now: Timestamp) -> bool {
+    pub fn steps_due(&self, now: Timestamp) -> usize {
         let Tenure { leases, claims, .. } = &self.tenure;
-        (!leases.is_empty() && self.lease_steps(now).next().is_some())
-            || (!claims.is_empty()
-                && claims.keys().any(|id| self.purge_steps(*id).next().is_some()))
+        if leases.is_empty() && claims.is_empty() {
+            return 0;
+        }
+        let of_purges = claims.keys().flat_map(|id| self.purge_steps(*id));
+        self.lease_steps(now).chain(of_purges).take(RECLAIM_STEPS_MAX).count()
     }
 
     /// The operation that gives back what no task uses of a resource, if it can be ordered now. It
