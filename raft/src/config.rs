@@ -64,6 +64,9 @@ impl NodeConfig {
             // in the same term with a shorter log and give the same positions to other entries.
             enable_leader_restore: Some(false),
             enable_pre_vote: Some(true),
+            // Off by default: the leader would go on counting entries that a follower has lost, and
+            // never send them again (see `network/acknowledged.rs`).
+            allow_log_reversion: Some(true),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.limits.snapshot_entries),
             max_in_snapshot_log_to_keep: self.limits.kept_entries,
             purge_batch_size: self.limits.kept_entries.clamp(1, 512),

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::network::Acknowledged;
 use crate::types::Membership;
 
 /// Nodes and the random numbers of their data directories.
@@ -25,6 +26,8 @@ pub(crate) struct Members {
     admitted: AtomicBool,
     known: Mutex<Known>,
     news: Notify,
+    /// What they have acknowledged while this node led.
+    pub(crate) acknowledged: Acknowledged,
 }
 
 #[derive(Debug, Default)]

@@ -1,7 +1,8 @@
 //! Peers talking to peers over gRPC streams. Must not know what entries mean.
-//! Reading order: `hello.rs` (who speaks), `greeting.rs`, `client.rs`, `commits.rs`, `audit.rs`,
-//! `server.rs`, `transfer.rs`, `socket.rs`.
+//! Reading order: `hello.rs` (who speaks), `greeting.rs`, `client.rs`, `acknowledged.rs`,
+//! `commits.rs`, `audit.rs`, `server.rs`, `transfer.rs`, `socket.rs`.
 
+mod acknowledged;
 mod audit;
 mod client;
 mod commits;
@@ -13,6 +14,7 @@ mod transfer;
 
 use std::time::Duration;
 
+pub(crate) use acknowledged::Acknowledged;
 pub(crate) use client::Dialer;
 pub(crate) use greeting::{Unmet, greet, meet};
 pub(crate) use hello::Handshake;

@@ -461,6 +461,7 @@ impl<M: Machine> Node<M> {
             is_full: inner.room.is_full(),
             quarantine: inner.audited.found(),
             compared: inner.audited.compared(),
+            follower_losses: inner.members.acknowledged.losses(),
         }
     }
 

@@ -59,6 +59,8 @@ pub struct Status {
     pub quarantine: Option<Diverged>,
     /// How far states were compared.
     pub compared: Compared,
+    /// How often a follower of this process had lost entries that it acknowledged.
+    pub follower_losses: u64,
 }
 
 /// Intervals that hold for this start, after the disk was measured.

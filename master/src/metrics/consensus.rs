@@ -41,7 +41,7 @@ pub(super) fn samples(raft: &RaftFacts) -> Vec<Sample> {
     samples
 }
 
-fn comparison(raft: &RaftFacts) -> [Sample; 5] {
+fn comparison(raft: &RaftFacts) -> [Sample; 6] {
     let compared = raft.compared.index.map_or(0, |index| index.0);
     [
         Sample::gauge(
@@ -68,6 +68,11 @@ fn comparison(raft: &RaftFacts) -> [Sample; 5] {
             "master_raft_divergences_total",
             "How often this master's state was found to differ.",
             raft.compared.divergences,
+        ),
+        Sample::counter(
+            "master_raft_follower_losses_total",
+            "How often a follower of this master had lost entries that it acknowledged.",
+            raft.follower_losses,
         ),
     ]
 }

@@ -53,6 +53,7 @@ pub(crate) struct RaftFacts {
     /// How long the disk has owed an answer, when it is late.
     pub(crate) disk_stalled: Option<Duration>,
     pub(crate) compared: Compared,
+    pub(crate) follower_losses: u64,
 }
 
 impl RaftFacts {
@@ -75,6 +76,7 @@ impl RaftFacts {
             disk_stalled: status.disk_stalled,
             is_quarantined: status.quarantine.is_some(),
             compared: status.compared,
+            follower_losses: status.follower_losses,
         }
     }
 }

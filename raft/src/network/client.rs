@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use hyper_util::rt::TokioIo;
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
@@ -20,15 +20,17 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
+use openraft::vote::RaftLeaderId as _;
 use parking_lot::Mutex;
 use proto::holdfast::raft::raft_service_client::RaftServiceClient;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Response, Status};
 
+use super::acknowledged::Promise;
 use super::{
     CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW, commits,
     transfer,
@@ -193,6 +195,21 @@ impl<M: Machine> Connection<M> {
         Ok(answer.into_inner())
     }
 
+    /// Holds the answers on a stream of this term to what the peer has acknowledged before.
+    fn watch(&self, term: u64) -> impl Fn(&StreamAppendResult<Types<M>>) + use<M> {
+        let (members, peer, lane) = (self.links.members.clone(), self.target, self.lane);
+        let before = members.acknowledged.of(peer, term);
+        move |answer| match answer {
+            Ok(Some(matched)) if lane == Lane::Log => {
+                members.acknowledged.note(peer, Promise { term, index: matched.index });
+            }
+            Err(StreamAppendError::Conflict(at)) => {
+                members.acknowledged.lacks(peer, at.index, before)
+            }
+            Ok(_) | Err(StreamAppendError::HigherVote(_)) => {}
+        }
+    }
+
     async fn ask_vote(
         &self,
         request: &VoteRequest<Types<M>>,
@@ -251,6 +268,7 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
             if !is_served(&first) {
                 return Err(unreachable(&io::Error::other("the entries are purged")));
             }
+            let watch = self.watch(first.vote.leader_id().term());
             let mut client = self.client(self.lane)?;
             let input = match is_log {
                 true => commits::merged::<M, _>(input).left_stream(),
@@ -267,7 +285,7 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
                 let answer = answer.map_err(|status| unreachable(&status))?;
                 decoded::<M, _>(codec::appended_from_wire::<M>(answer))
             });
-            Ok(Box::pin(results) as AppendResults<'s, M>)
+            Ok(Box::pin(results.inspect_ok(watch)) as AppendResults<'s, M>)
         })
     }
 }

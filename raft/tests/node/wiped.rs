@@ -35,6 +35,33 @@ async fn wiped_follower_does_not_start_again() {
     cluster.nodes[&leader].propose(put(2, 2)).await.unwrap();
 }
 
+/// A directory from a backup of the disk, or a virtual machine that was set back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_on_an_older_copy_is_named_and_mended() {
+    let (mut cluster, _, [behind, _]) = formed().await;
+    cluster.stop_node(behind).await;
+    let files = std::fs::read_dir(cluster.config(behind).work_dir).unwrap();
+    let files = files.map(|file| file.unwrap().path()).filter(|path| path.is_file());
+    let copy: Vec<_> = files.map(|path| (std::fs::read(&path).unwrap(), path)).collect();
+    cluster.start_node(behind).await;
+    cluster.write(2).await;
+    let leader = cluster.newest_leader().await;
+    let term = eventually("all have acknowledged", || {
+        let status = leader.status();
+        status.peers.iter().all(|peer| peer.matched == status.last_log).then_some(status.term)
+    })
+    .await;
+
+    cluster.stop_node(behind).await;
+    copy.iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
+    cluster.start_node(behind).await;
+    cluster.write(3).await;
+    let ends = cluster.converge().await;
+    assert!(cluster.nodes[&behind].read(|register| register.get(2)).is_some());
+    // A later leader, as a busy machine may have one, was promised nothing.
+    assert!(ends.iter().any(|end| end.follower_losses > 0 || end.term != term), "{ends:?}");
+}
+
 /// The moment in which a vote of the wiped one would elect a node that may lack acknowledged
 /// entries. The follower has never heard of the wiped one by itself, but it met it when the
 /// cluster was formed.

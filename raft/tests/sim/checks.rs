@@ -89,8 +89,11 @@ pub(crate) fn kept(acknowledged: &[Acknowledged], nodes: &Nodes) -> Result<(), B
     Ok(())
 }
 
-/// All nodes have applied the same entries, with the same result.
+/// All nodes have applied the same entries, with the same result, and none had to be mended.
 pub(crate) fn equal(nodes: &Nodes) -> Result<(), Broken> {
+    if nodes.values().any(|node| node.status().follower_losses > 0) {
+        return Err("a follower lost what it had acknowledged".to_owned());
+    }
     let digests: BTreeSet<_> = nodes.values().map(|node| node.status().digest).collect();
     if digests.len() == 1 { Ok(()) } else { Err(format!("digests differ: {digests:?}")) }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use master::state::{OperationRecord, OperationState, State};
-use raft::Leadership;
+use raft::{Leadership, Status};
 use resources::id::{LogIndex, OperationId};
 use resources::time::Timestamp;
 
@@ -56,7 +56,9 @@ impl Watch {
         notes: &Notes,
         elapsed: Duration,
     ) -> Result<(), Broken> {
-        let (index, digest) = running.master.node().status().digest;
+        let status = running.master.node().status();
+        no_follower_loses_entries(&status)?;
+        let (index, digest) = status.digest;
         self.histories_agree(id, index, digest)?;
         running.master.node().read_at(|index, replica| {
             let state = replica.state();
@@ -161,6 +163,14 @@ impl Watch {
     /// Terms and who led them.
     pub(crate) const fn leaders(&self) -> &BTreeMap<u64, u64> {
         &self.leaders
+    }
+}
+
+/// An entry that was acknowledged is on the disk: with the next loss it would be gone for good.
+fn no_follower_loses_entries(status: &Status) -> Result<(), Broken> {
+    match status.follower_losses {
+        0 => Ok(()),
+        _ => Err(format!("a follower of master {} lost what it had acknowledged", status.id)),
     }
 }
 
