@@ -135,6 +135,19 @@ impl Survivor {
         }
     }
 
+    /// As [`Self::open`], after giving up for good what stands behind damage in the journal.
+    ///
+    /// # Errors
+    /// [`RecoveryError`], in one line.
+    pub async fn cut(work_dir: &Path, skip: &BTreeSet<LogIndex>) -> Result<Self, RecoveryError> {
+        let damage = raft::cut_journal(work_dir)?;
+        let mut survivor = Self::open(work_dir, skip).await?;
+        let Report { last, may_be_lost, .. } = &mut survivor.report;
+        may_be_lost
+            .extend(damage.map(|it| format!("all that its log held after entry {last}: {it}")));
+        Ok(survivor)
+    }
+
     /// What a recovery keeps, and what it may lose.
     #[must_use]
     pub fn report(&self) -> &Report {

@@ -132,6 +132,12 @@ impl Segments {
 
     /// What the journal holds behind `mark`, and the last group of it.
     pub(crate) fn tail(&self, mark: &Mark) -> Result<(Vec<Record>, u64), StartError> {
+        let Tail { records, last, damage } = self.up_to_damage(mark)?;
+        damage.map_or(Ok((records, last)), Err)
+    }
+
+    /// The same as far as it is whole, for those who look at damage or give up what is behind it.
+    pub(crate) fn up_to_damage(&self, mark: &Mark) -> Result<Tail, StartError> {
         let mut images = Vec::new();
         for (slot, segment) in self.0.iter().enumerate() {
             let image = segment.read()?;
@@ -139,11 +145,25 @@ impl Segments {
                 .map_err(|error| corrupt(&segment.path, error))?;
             images.push(image);
         }
-        recovery::tail(&images, mark).map_err(|damage| {
-            let Segment { path, .. } = &self.0[damage.slot];
-            corrupt(path, damage.reason)
-        })
+        let recovery::Damage { slot, reason, whole } = match recovery::tail(&images, mark) {
+            Ok((records, last)) => return Ok(Tail { records, last, damage: None }),
+            Err(damage) => damage,
+        };
+        let damage = corrupt(&self.0[slot].path, reason);
+        match whole {
+            Some((records, last)) => Ok(Tail { records, last, damage: Some(damage) }),
+            None => Err(damage),
+        }
     }
+}
+
+/// What a journal holds behind a mark.
+pub(crate) struct Tail {
+    pub(crate) records: Vec<Record>,
+    /// The last group of them.
+    pub(crate) last: u64,
+    /// What stands between them and further groups that were promised.
+    pub(crate) damage: Option<StartError>,
 }
 
 fn write_empty(file: &dyn File, journal: u64, slot: usize, bytes: usize) -> io::Result<()> {

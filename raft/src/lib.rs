@@ -87,6 +87,7 @@ pub use offline::{
     Content, Facts, LogEntry, Offline, ReplayError, Salvage, Unappliable, is_initialised, salvage,
 };
 pub use quarantine::Diverged;
+pub use recover::cut_journal;
 pub use restore::{Restoration, restore};
 pub use status::{FailoverCounts, PeerStatus, Status, Timing};
 pub use trail::{Recorded, Stretch, verify_trail};

@@ -10,17 +10,20 @@ use std::path::Path;
 
 use openraft::storage::RaftLogStorage;
 use proto::holdfast::raft as wire;
+use redb::Durability;
 use resources::id::LogIndex;
 
+use crate::bootstrap::Files;
 use crate::env::{Disk, Environment, OpenError};
 use crate::error::StartError;
+use crate::journal::Segments;
 use crate::log_store::LogStore;
 use crate::machine::Machine;
 use crate::members::Stores;
-use crate::offline::Offline;
-use crate::runtime;
+use crate::offline::{Offline, is_initialised};
 use crate::snapshot::{Coverage, SnapshotStore};
 use crate::types::{LogId, Membership, Peer, StoredMembership, Vote};
+use crate::{database, log_rows, runtime};
 
 /// Stands in a directory from the first change of a recovery to its last.
 const MARK: &str = "recovery";
@@ -90,6 +93,29 @@ impl<M: Machine> Offline<M> {
     pub fn end(&self) -> LogIndex {
         LogIndex(self.last().map_or(0, |last| last.index))
     }
+}
+
+/// Gives up what stands behind damage in the journal of a directory, so that it can be recovered;
+/// says what the damage was, if there was any. From then on the directory starts no master until it
+/// is recovered: it has lost promises.
+///
+/// # Errors
+/// [`StartError`], in one line; also for damage of another kind.
+pub fn cut_journal(work_dir: &Path) -> Result<Option<String>, StartError> {
+    if !is_initialised(work_dir) {
+        return Err(StartError::Empty { dir: work_dir.to_owned() });
+    }
+    let (disk, path) = (Environment::os().disk, Files::of(work_dir).log);
+    let database = database::open(disk.as_ref(), &path)?;
+    let Some(mut mark) = log_rows::mark(&database, &path)? else { return Ok(None) };
+    let tail = Segments::open(disk.as_ref(), &path)?.up_to_damage(&mark)?;
+    let Some(damage) = tail.damage else { return Ok(None) };
+    mark.applied = tail.last;
+    mark.renew();
+    write_mark(disk.as_ref(), &work_dir.join(MARK))
+        .and_then(|()| log_rows::apply(&database, &tail.records, &mark, Durability::Immediate))
+        .map_err(|source| StartError::Io { path, source })?;
+    Ok(Some(damage.to_string()))
 }
 
 fn replace<M: Machine>(

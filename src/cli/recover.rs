@@ -27,6 +27,9 @@ pub(super) struct Recover {
     /// Leave out the commands of this entry, which cannot be applied; the last resort
     #[arg(long, value_name = "INDEX")]
     skip_entry: Vec<u64>,
+    /// Give up what stands behind damage in the log's journal; `debug log` shows what is kept
+    #[arg(long, requires = "yes", conflicts_with = "dry_run")]
+    cut_journal: bool,
     /// Go on although somebody answers at the address of another member
     #[arg(long)]
     ignore_members: bool,
@@ -41,7 +44,11 @@ pub(super) struct Recover {
 /// Runs it.
 pub(super) async fn run(output: Output, recover: Recover) -> Result<(), Failure> {
     let skip: BTreeSet<LogIndex> = recover.skip_entry.iter().copied().map(LogIndex).collect();
-    let survivor = Survivor::open(&recover.work_dir, &skip).await.map_err(refused)?;
+    let survivor = match recover.cut_journal {
+        true => Survivor::cut(&recover.work_dir, &skip).await,
+        false => Survivor::open(&recover.work_dir, &skip).await,
+    };
+    let survivor = survivor.map_err(refused)?;
     let report = survivor.report().clone();
     if !output.is_data() {
         print(&text(&report))?;

@@ -152,3 +152,32 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
     dev.operate(0, "RESERVE_RESOURCES", &[reserved("cpus", 0.1)]).await;
     assert_eq!(fs::read_to_string(&data).unwrap(), "kept");
 }
+
+#[tokio::test]
+async fn a_flipped_bit_in_the_last_journal_costs_only_what_is_behind_it() {
+    let mut dev = Dev::start(1, 1);
+    for role in ["before", "damaged", "behind"] {
+        let mut mem = reserved("mem", 1.0);
+        mem["reservations"][0]["role"] = role.into();
+        dev.call(0, "RESERVE_RESOURCES", &[mem]).await.expect(role, 202, "");
+    }
+    dev.cluster.end(&[Member::Master(0), Member::Agent(0)], &[Signal::KILL]).await.unwrap();
+    let dir = dev.cluster.layout().masters[0].work_dir.clone();
+    for path in [0, 1].map(|slot| format!("{dir}/raft-log-{slot}.journal")) {
+        let mut bytes = fs::read(&path).unwrap();
+        if let Some(place) = bytes.windows(7).position(|word| word == b"damaged") {
+            bytes[place] ^= 1;
+            fs::write(path, bytes).unwrap();
+        }
+    }
+    let is_cut = |text: &str| text.contains("\"before\"") && !text.contains("\"behind\"");
+    let dumped = holdfast(&["debug", "log", "--work-dir", &dir]);
+    assert!(is_cut(&String::from_utf8_lossy(&dumped.stdout)), "{}", errors(&dumped));
+    assert_eq!(holdfast(&["recover", "--work-dir", &dir, "--yes"]).status.code(), Some(1));
+
+    let recovered = holdfast(&["recover", "--work-dir", &dir, "--yes", "--cut-journal"]);
+    assert_success(&recovered);
+    assert!(String::from_utf8_lossy(&recovered.stdout).contains("all that its log held after"));
+    dev.cluster.start(Member::Master(0)).unwrap();
+    assert!(is_cut(&dev.read("/api/v1/reservations").await.to_string()));
+}

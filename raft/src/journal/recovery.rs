@@ -15,6 +15,8 @@ use super::{Mark, Record};
 pub(super) struct Damage {
     pub(super) slot: usize,
     pub(super) reason: String,
+    /// The records before it, and their last group; none when the journal is not this log's.
+    pub(super) whole: Option<(Vec<Record>, u64)>,
 }
 
 /// The records behind `mark`, and the last group that they come from.
@@ -25,7 +27,7 @@ pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), 
         for frame in frame::frames(image, mark.journal) {
             if frame.generation > newest {
                 let reason = "it is newer than the log beside it, which is an old copy".to_owned();
-                return Err(Damage { slot, reason });
+                return Err(Damage { slot, reason, whole: None });
             }
             if frame.generation == mark.generations[slot] {
                 found.push((slot, frame));
@@ -36,25 +38,26 @@ pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), 
     found.sort_by_key(|(_, frame)| frame.generation);
     let mut last = mark.applied;
     for (slot, frame) in found {
-        let damage = |reason: String| Damage { slot, reason };
-        match frame.kind {
-            Kind::Group if frame.sequence <= mark.applied => {}
-            Kind::Group if frame.sequence == last + 1 => {
-                let group = frame::records(&images[slot], &frame);
-                records.extend(group.map_err(|error| damage(error.to_string()))?);
-                last = frame.sequence;
-            }
+        let next = last + 1;
+        let reason = match frame.kind {
+            Kind::Group if frame.sequence <= mark.applied => continue,
+            Kind::Group if frame.sequence == next => match frame::records(&images[slot], &frame) {
+                Ok(group) => {
+                    records.extend(group);
+                    last = next;
+                    continue;
+                }
+                Err(error) => error.to_string(),
+            },
             Kind::Group => {
-                let (missing, whole) = (last + 1, frame.sequence);
-                let reason = format!("group {missing} is damaged or gone, group {whole} is whole");
-                return Err(damage(reason));
+                format!("group {next} is damaged or gone, group {} is whole", frame.sequence)
             }
             Kind::Seal if frame.sequence > last => {
-                let reason = format!("group {} is damaged, and it was synced", last + 1);
-                return Err(damage(reason));
+                format!("group {next} is damaged, and it was synced")
             }
-            Kind::Seal => {}
-        }
+            Kind::Seal => continue,
+        };
+        return Err(Damage { slot, reason, whole: Some((records, last)) });
     }
     Ok((records, last))
 }

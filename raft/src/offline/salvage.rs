@@ -75,8 +75,9 @@ pub fn salvage<C: DeserializeOwned>(
             }
         }
     }
-    if let (None, Some(damage)) = (&salvage.end, damage) {
-        salvage.end = Some(format!("after {} entries: {damage}", salvage.entries.len()));
+    if let (None, Some(_)) = (&salvage.end, damage) {
+        salvage.end =
+            Some(format!("after {} entries, at {next} in the journal", salvage.entries.len()));
     }
     Ok(salvage)
 }
@@ -85,9 +86,10 @@ pub fn salvage<C: DeserializeOwned>(
 fn bring_journal(copy: &Database, path: &Path) -> Result<(), StartError> {
     let Some(mark) = log_rows::mark(copy, path)? else { return Ok(()) };
     let disk = Environment::os().disk;
-    let (records, _) = Segments::open(disk.as_ref(), path)?.tail(&mark)?;
-    log_rows::apply(copy, &records, &mark, Durability::None)
-        .map_err(|source| StartError::Io { path: path.to_owned(), source })
+    let tail = Segments::open(disk.as_ref(), path)?.up_to_damage(&mark)?;
+    log_rows::apply(copy, &tail.records, &mark, Durability::None)
+        .map_err(|source| StartError::Io { path: path.to_owned(), source })?;
+    tail.damage.map_or(Ok(()), Err)
 }
 
 fn read<C: DeserializeOwned>(place: u64, row: &[u8]) -> Result<LogEntry<C>, Undecodable> {
