@@ -218,7 +218,9 @@ impl Core {
             }
             Some(own) if fence < own => {
                 let reason = format!("the master's fence {fence} is lower than {own}");
-                self.close(reason, Pause::Short, actions);
+                // A deposed leader soon hears of it; masters from before a restore never do.
+                let is_former = fence.incarnation < own.incarnation;
+                self.close(reason, if is_former { Pause::Long } else { Pause::Short }, actions);
                 false
             }
             Some(_) | None => true,

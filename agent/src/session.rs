@@ -147,6 +147,8 @@ impl Attempt<'_> {
     ) -> End {
         let mut silence_max = WELCOME_TIMEOUT;
         let mut deadline = Instant::now() + silence_max;
+        // The stream ends right behind a refusal, sooner than the core says how long to stay away.
+        let mut is_refused = false;
         loop {
             tokio::select! {
                 biased;
@@ -167,7 +169,7 @@ impl Attempt<'_> {
                     }
                     None => return End::Lost("another session took its place".to_owned()),
                 },
-                envelope = incoming.next() => {
+                envelope = incoming.next(), if !is_refused => {
                     let envelope = match envelope {
                         Some(Ok(envelope)) => envelope,
                         Some(Err(status)) => return ended(&status),
@@ -178,6 +180,7 @@ impl Attempt<'_> {
                             if matches!(message, MasterMessage::Ping) {
                                 deadline = Instant::now() + silence_max;
                             }
+                            is_refused = matches!(message, MasterMessage::Refused { .. });
                             self.driver.received(self.id, fence, message).await;
                         }
                         Err(error) => return End::Lost(error.to_string()),

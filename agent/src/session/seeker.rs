@@ -219,7 +219,9 @@ impl Seeker {
         let since = *self.since.get_or_insert(now);
         self.failures = self.failures.saturating_add(1);
         let was_registered = self.failures == 1 && !self.is_first;
-        if was_registered || self.failures >= self.round() {
+        // Masters that were started together with this agent have an election before them.
+        let is_early = self.is_first && now.duration_since(since) < FAST_FOR;
+        if was_registered || (self.failures >= self.round() && !is_early) {
             self.tell(target, reason);
         }
         if self.failures < self.round() {
