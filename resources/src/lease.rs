@@ -50,5 +50,8 @@ pub fn ttl(stack: &[Reservation]) -> Result<Option<Duration>, InvalidTtl> {
 /// As [`ttl`], for the first resource that is wrong.
 pub fn is_asked_by(operation: &Operation) -> Result<bool, InvalidTtl> {
     let Operation::Reserve { resources, .. } = operation else { return Ok(false) };
-    resources.iter().try_fold(false, |is_so, one| Ok(ttl(&one.reservations)?.is_some() || is_so))
+    // A move lays several reservations at once.
+    let stacks = resources.iter().map(|resource| &resource.reservations);
+    let mut stacks = stacks.flat_map(|stack| (1..=stack.len()).map(|depth| &stack[..depth]));
+    stacks.try_fold(false, |is_so, stack| Ok(ttl(stack)?.is_some() || is_so))
 }

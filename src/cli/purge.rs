@@ -110,12 +110,17 @@ pub(super) async fn run(
 impl Start {
     async fn run(&self, client: &mut Client, output: Output, scope: &Value) -> Result<(), Failure> {
         if self.mutation.is_dry_run() || !self.yes {
-            let plan = client.execute(&mutation::trial(PATH, scope)).await?;
-            objects(&plan.body.unwrap_or_default())?.print(output)?;
+            let trial = mutation::trial(PATH, scope);
+            let plan = client.execute(&trial).await?.body.unwrap_or_default();
+            objects(&plan)?.print(output)?;
             if self.mutation.is_dry_run() {
                 return if output.is_data() { Ok(()) } else { print("nothing was done\n") };
             }
             mutation::confirm("Purge all this? The data of the volumes is deleted for good.")?;
+            if client.execute(&trial).await?.body != Some(plan) {
+                let text = "nothing was done: the list has changed since it was shown";
+                return Err(Failure::Conflict(text.to_owned()));
+            }
         }
         let begun = client.execute(&self.mutation.call(PATH, scope)).await?;
         let number = &begun.body.unwrap_or_default()["purge_id"];
@@ -163,7 +168,9 @@ fn show(purge: &Value, output: Output) -> Result<(), Failure> {
     list(json!([purge])).print(output)?;
     let left = objects(purge)?;
     if left.rows.is_empty() {
-        return Ok(());
+        let mut agents = purge["agents"].as_array().into_iter().flatten();
+        return agents
+            .try_for_each(|id| print(&format!("ordered, and waiting for {}\n", text(id))));
     }
     print("\n")?;
     left.print(output)
@@ -171,7 +178,7 @@ fn show(purge: &Value, output: Output) -> Result<(), Failure> {
 
 fn list(purges: Value) -> Listing {
     let cells = |purge: &Value| {
-        let fields = ["purge_id", "scope", "state", "destroyed", "unreserved"];
+        let fields = ["purge_id", "scope", "state", "destroyed", "unreserved", "kept"];
         let mut cells = fields.map(|name| text(&purge[name])).to_vec();
         cells.push(purge["agents"].as_array().map_or(0, Vec::len).to_string());
         cells.push(text(&purge["principal"]));
@@ -179,8 +186,8 @@ fn list(purges: Value) -> Listing {
     };
     let rows = purges.as_array().into_iter().flatten().map(cells).collect();
     let headers =
-        vec!["PURGE", "OF", "STATE", "DESTROYED", "UNRESERVED", "AGENTS LEFT", "PRINCIPAL"];
-    Listing { headers, narrow: 6, rows, json: purges }
+        vec!["PURGE", "OF", "STATE", "DESTROYED", "UNRESERVED", "KEPT", "AGENTS LEFT", "PRINCIPAL"];
+    Listing { headers, narrow: 7, rows, json: purges }
 }
 
 /// What a purge does with each thing, or would do.

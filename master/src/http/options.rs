@@ -77,6 +77,12 @@ impl Options {
             Some("checkpointed") => Wait::checkpointed(timeout),
             Some(other) => return Err(neither("wait", ["committed", "checkpointed"], other)),
         };
+        // Other parameters are passed over, as in Mesos. This one would be a deed for a trial.
+        if let Some(name) =
+            query.keys().find(|name| *name != "dry_run" && name.to_lowercase().starts_with("dry"))
+        {
+            return Err(Failure::bad_request(format!("Expecting 'dry_run', found '{name}'")));
+        }
         let earnest = match query.get("dry_run").map(String::as_str) {
             None | Some("false") => Earnest::Real,
             Some("true") => Earnest::DryRun,

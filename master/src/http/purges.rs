@@ -51,6 +51,7 @@ struct Entry<'a> {
     started_at: f64,
     destroyed: u64,
     unreserved: u64,
+    kept: u64,
     /// Agents that it is not through with.
     agents: Vec<&'a AgentId>,
     /// What it has not ordered away yet.
@@ -226,6 +227,7 @@ impl<'a> Entry<'a> {
             started_at: shapes::seconds(purge.started_at),
             destroyed: purge.destroyed,
             unreserved: purge.unreserved,
+            kept: purge.kept,
             agents: Vec::new(),
             objects: Vec::new(),
         }

@@ -21,7 +21,6 @@ use super::command::{Effect, FeedbackState, Response};
 use super::frameworks::Framework;
 use super::operations::{OperationRecord, Stamp};
 use super::rejection::Rejection;
-use super::safeguards::Guard;
 use super::{Moment, State};
 
 pub use self::refuse::VoidAccept;
@@ -78,11 +77,13 @@ impl State {
         if agent.accepts_operations().is_err() {
             return void(VoidAccept::AGENT_ASTRAY);
         }
-        let is_free = agent.free(&accept.offered).contains(&offered);
-        // Since the offers were made, something may have been thrown away, or guarded for another.
+        // Since the offers were made, something may have been thrown away, claimed by a purge, or
+        // guarded for another.
+        let mut free = agent.free(&accept.offered);
+        free.subtract_all(&agent.leaving_unused());
         let principal = framework.info.principal.as_ref();
         let is_own = offered.iter().all(|one| self.guarded_roles.may_use(one, principal));
-        if !is_free || !is_own || agent.have_no(Guard::Trashed, &accept.offered).is_err() {
+        if !free.contains(&offered) || !is_own {
             return void(VoidAccept::OFFERS_GONE);
         }
         let mut judge = Judge {

@@ -207,7 +207,10 @@ impl State {
 impl Agent {
     /// The volumes as they are on record, if their safeguards may be changed like this.
     fn check_care(&self, volumes: &[Resource], care: Care) -> Result<Vec<Resource>, Rejection> {
-        self.accepts_operations()?;
+        // Keeping a volume asks nothing of its agent, and must not have to wait for it.
+        if matches!(care, Care::Trash { .. }) {
+            self.accepts_operations()?;
+        }
         let volumes = self.stored(volumes)?;
         match care {
             Care::Protect => self.have_no(Guard::Trashed, &volumes)?,

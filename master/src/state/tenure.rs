@@ -79,6 +79,10 @@ impl Agent {
                 self.forget_ended(source);
                 for stack in resources.iter().map(|resource| &resource.reservations) {
                     self.renew_lease(stack, stamp.now.clock);
+                    // What is refined is wanted too, and a move may have laid it just now.
+                    for depth in 1..stack.len() {
+                        self.renew_lease(&stack[..depth].to_vec().into(), stamp.now.clock);
+                    }
                     if let Some(maker) = maker.filter(|_| begun.contains(stack)) {
                         self.tenure.reservers.insert_mut(stack.clone(), maker.clone());
                     } else if self.reserver(stack) != maker {

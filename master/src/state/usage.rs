@@ -74,6 +74,13 @@ impl Agent {
         leaving
     }
 
+    /// What of that is free: tasks use what is leaving first.
+    #[must_use]
+    pub fn leaving_unused(&self) -> Resources {
+        let leaving = self.leaving();
+        leaving.available(&part(&self.used, leaving.iter()))
+    }
+
     /// A task or an executor uses these from now on; each use of a shared volume is one share.
     pub(super) fn occupy(&mut self, user: (&FrameworkId, &Role), resources: &[Resource]) {
         let key = (user.0.clone(), user.1.clone());

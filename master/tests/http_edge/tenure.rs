@@ -53,6 +53,8 @@ async fn what_is_unclear_or_forbidden_purges_nothing() {
             send(client().post(format!("http://{leader}/api/v1/purges")).json(&body)).await;
         assert_eq!(answer.status, status, "{body}: {}", answer.text);
     }
+    let misspelt = client().post(format!("http://{leader}/api/v1/purges?dry-run=true"));
+    assert_eq!(send(misspelt.json(&json!({"role": "web"}))).await.status, 400);
     assert_eq!(json(&leader, "/api/v1/purges").await.unwrap(), json!([]));
     assert_eq!(get(&leader, "/api/v1/purges/1").await.unwrap().0, 404);
 }

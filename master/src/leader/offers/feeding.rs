@@ -100,11 +100,8 @@ impl Offers {
         let Some(agent) = state.agent(agent_id) else { return Vec::new() };
         let mut left = agent.total.clone();
         let is_own = |resource: &Resource| !resource.shared;
-        let used = agent.used.filter(is_own);
-        left.subtract_all(&used);
-        let mut leaving = agent.leaving();
-        leaving.subtract_all(&used);
-        left.subtract_all(&leaving);
+        left.subtract_all(&agent.used.filter(is_own));
+        left.subtract_all(&agent.leaving_unused());
         let mut voided = Vec::new();
         for number in numbers {
             let offered = &self.outstanding[number].offer.resources;

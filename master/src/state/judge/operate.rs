@@ -88,12 +88,12 @@ impl Judge<'_> {
         Ok(operation)
     }
 
-    /// Another owner's shared volume is offered to be used, not to be destroyed.
+    /// A framework may hold what is another owner's: a shared volume, or what lay under its own.
     fn check_owner(&self, operation: &Operation) -> Result<(), String> {
-        let Operation::Destroy { volumes } = operation else { return Ok(()) };
         let principal = self.framework.info.principal.as_ref();
-        match volumes.iter().find(|one| self.state.guarded_roles.is_anothers(one, principal)) {
-            Some(volume) => Err(format!("{volume} is another principal's in a guarded role")),
+        let is_anothers = |taken: &Resource| self.state.guarded_roles.is_anothers(taken, principal);
+        match operation.consumed().into_iter().find(is_anothers) {
+            Some(taken) => Err(format!("{taken} is another principal's in a guarded role")),
             None => Ok(()),
         }
     }

@@ -68,10 +68,12 @@ pub struct Purge {
     pub principal: Option<Principal>,
     /// Wall time of its beginning, for display.
     pub started_at: Timestamp,
-    /// Volumes that it has destroyed.
+    /// Volumes that it has ordered to be destroyed.
     pub destroyed: u64,
-    /// Resources that it has unreserved.
+    /// Resources that it has ordered to be unreserved.
     pub unreserved: u64,
+    /// Volumes that it spared at its beginning.
+    pub kept: u64,
     /// Whether it was stopped before its end.
     pub is_cancelled: bool,
 }
@@ -225,9 +227,12 @@ impl State {
     ) -> (Response, Vec<Effect>) {
         let id = PurgeId(self.purges.last().map_or(1, |(last, _)| last.0 + 1));
         self.forget_old_purges();
+        let mut kept = 0;
         let claimed = self.agents().filter_map(|agent| {
-            let taken = agent.within(scope).filter(|resource| agent.spared(resource).is_none());
-            let left: Resources = taken.collect();
+            let (spared, taken): (Vec<_>, Vec<_>) =
+                agent.within(scope).partition(|it| agent.spared(it).is_some());
+            kept += spared.len() as u64;
+            let left: Resources = taken.into_iter().collect();
             (!left.is_empty()).then(|| (agent.id.clone(), left))
         });
         let shared = Arc::new(scope.clone());
@@ -245,6 +250,7 @@ impl State {
             started_at: now.wall,
             destroyed: 0,
             unreserved: 0,
+            kept,
             is_cancelled: false,
         };
         self.purges.insert_mut(id, purge);
