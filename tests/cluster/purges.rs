@@ -18,7 +18,7 @@ async fn until(dev: &Dev, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
 
 #[tokio::test]
 async fn a_purge_waits_for_an_agent_and_outlives_its_leader() {
-    let mut dev = Dev::start(3, 2);
+    let mut dev = Dev::start_with(3, 2, &["--master-flag=audit-trail-mb=1"]);
     let operator = Operator::of(&dev);
     for agent in 0..2 {
         let wanted = [reserved("disk", 128.0), reserved("cpus", 1.0)];
@@ -47,6 +47,9 @@ async fn a_purge_waits_for_an_agent_and_outlives_its_leader() {
     let purge = operator.json("purge role ads --yes --key once --wait --timeout 60s");
     assert_eq!((purge["purge_id"].as_u64(), purge["destroyed"].as_u64()), (Some(1), Some(3)));
     assert_eq!(there(), [[false, true], [false, false]]);
+    let trail = dev.read("/api/v1/audit").await;
+    let is_of_purge = |entry: &&Value| entry["call"] == "DESTROY" && entry["detail"] == "purge 1";
+    assert_eq!(trail.as_array().unwrap().iter().filter(is_of_purge).count(), 3, "{trail:#}");
     let left = dev.read("/api/v1/reservations").await;
     assert_eq!(left.as_array().unwrap().len(), 1);
     assert_eq!(left[0]["quantities"].to_string(), r#"{"disk":64.0}"#);

@@ -9,6 +9,7 @@ use axum::response::Response;
 use raft::Recorded;
 use resources::id::{AgentId, LogIndex, OperationId};
 use resources::operation::Operation;
+use resources::resource::Resource;
 use serde::Serialize;
 
 use super::error::Failure;
@@ -16,8 +17,10 @@ use super::incoming::Incoming;
 use super::{App, read, shapes};
 use crate::auth::Action;
 use crate::dump;
+use crate::state::Response as Outcome;
 use crate::state::command::{Command, CommandKind, EdgeOutcome, EdgeRequest};
 use crate::state::operations::name;
+use crate::state::tenure::Reclaimed;
 
 /// Entries of an answer when the client does not say.
 const LIMIT_DEFAULT: usize = 100;
@@ -136,35 +139,36 @@ fn broken(error: &io::Error) -> Failure {
     Failure::Internal(format!("the trail of requests cannot be read: {error}"))
 }
 
-type Applied = Recorded<Command, crate::state::Response>;
+type Applied = Recorded<Command, Outcome>;
 
 /// The requests in an entry of the log.
 fn of(recorded: &Applied) -> Vec<Entry> {
     let outcomes = recorded.batch.commands.iter().zip(&recorded.responses).enumerate();
-    let requests = outcomes.filter(|(_, (command, _))| command.kind.is_request());
-    requests
-        .flat_map(|(slot, (command, response))| match &command.kind {
-            CommandKind::RecordRequests { requests, .. } => {
+    let entries = outcomes.flat_map(|(slot, (command, response))| {
+        let entry = || Entry::new(recorded, slot, command, response);
+        match (&command.kind, response) {
+            (CommandKind::RecordRequests { requests, .. }, _) => {
                 let place = (recorded.index.0, slot);
                 requests.iter().map(|request| Entry::of_edge(place, request)).collect()
             }
-            _ => vec![Entry::new(recorded, slot, command, response)],
-        })
-        .collect()
+            (_, Outcome::Reclaimed(orders)) => {
+                orders.iter().map(|it| entry().of_order(it)).collect()
+            }
+            (CommandKind::EmptyTrash { .. }, Outcome::Accepted { .. }) => vec![entry()],
+            (kind, _) => kind.is_request().then(entry).into_iter().collect(),
+        }
+    });
+    entries.collect()
+}
+
+fn texts(resources: Vec<Resource>) -> Vec<String> {
+    resources.iter().map(ToString::to_string).collect()
 }
 
 impl Entry {
-    fn new(
-        recorded: &Applied,
-        slot: usize,
-        command: &Command,
-        response: &crate::state::Response,
-    ) -> Self {
-        let is_refused = matches!(response, crate::state::Response::Rejected(_));
+    fn new(recorded: &Applied, slot: usize, command: &Command, response: &Outcome) -> Self {
+        let is_refused = matches!(response, Outcome::Rejected(_));
         let (call, agent_id, operations) = asked(&command.kind);
-        let texts = |resources: Vec<resources::resource::Resource>| {
-            resources.iter().map(ToString::to_string).collect::<Vec<_>>()
-        };
         Self {
             index: recorded.index.0,
             slot,
@@ -182,6 +186,20 @@ impl Entry {
                 false => command.kind.to_string(),
             },
             times: 1,
+        }
+    }
+
+    /// One order of a lease or a purge, in the place of the command that gave it.
+    fn of_order(self, order: &Reclaimed) -> Self {
+        let purge = order.purge_id.map(|id| format!("purge {id}"));
+        Self {
+            principal: order.principal.as_ref().map(ToString::to_string),
+            call: name(&order.operation).to_owned(),
+            operation_ids: vec![order.operation_id.to_string()],
+            before: texts(order.operation.consumed()),
+            after: texts(order.operation.converted()),
+            detail: purge.unwrap_or_else(|| "its time to live is over".to_owned()),
+            ..self
         }
     }
 
@@ -220,6 +238,10 @@ fn asked(kind: &CommandKind) -> Asked<'_> {
             let operations = members.iter().map(|one| (&one.operation_id, &one.operation));
             ("TRANSACTION".to_owned(), None, operations.collect())
         }
+        CommandKind::Accept { accept, .. } => {
+            ("ACCEPT".to_owned(), Some(&accept.agent_id), Vec::new())
+        }
+        CommandKind::Reclaim { agent_id, .. } => ("RECLAIM".to_owned(), Some(agent_id), Vec::new()),
         // The first word of a command is its name.
         other => {
             let text = other.to_string();

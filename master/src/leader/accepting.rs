@@ -116,6 +116,7 @@ impl Core {
             }
             Response::Done
             | Response::Ruled
+            | Response::Reclaimed(_)
             | Response::Purging { .. }
             | Response::Registered { .. }
             | Response::Accepted { .. }

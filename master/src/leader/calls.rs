@@ -185,7 +185,10 @@ impl Core {
             Response::Purging { purge_id } => Ok(Granted::Purge(purge_id)),
             Response::Rejected(rejection) => Err(Refusal::Rejected(rejection)),
             Response::Done => Ok(Granted::Nothing),
-            Response::Registered { .. } | Response::Subscribed { .. } | Response::Judged { .. } => {
+            Response::Registered { .. }
+            | Response::Subscribed { .. }
+            | Response::Judged { .. }
+            | Response::Reclaimed(_) => {
                 unreachable!("a request is accepted or rejected")
             }
         };

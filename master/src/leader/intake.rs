@@ -4,6 +4,7 @@
 use raft::AppliedBatch;
 use resources::id::StreamId;
 use resources::id::Term;
+use resources::operation::Operation;
 use tokio::task::JoinError;
 
 use super::event::{Event, SessionId};
@@ -121,6 +122,12 @@ pub(super) fn noted(applied: AppliedBatch<Replica>, term: Option<Term>) -> Event
     let effects: Vec<Effect> =
         applied.outcomes.into_iter().flat_map(|(_, effects)| effects).collect();
     for effect in &effects {
+        // Reservations come by the ten thousand a second, and stand in the trail.
+        if let Effect::Order(record) = effect
+            && let Operation::Create { .. } | Operation::Destroy { .. } = record.operation
+        {
+            tracing::info!(term, index, operation_id = %record.operation_id, "{effect}");
+        }
         let Effect::Change(change) = effect else { continue };
         match change {
             Change::AlarmRaised(_) => tracing::error!(term, index, "{change}"),

@@ -334,6 +334,7 @@ pub(super) fn answer(ask_id: AskId, response: &Response) -> Action {
         Response::Rejected(rejection) => Err(SchedulerRefusal::Invalid(rejection.to_string())),
         Response::Done
         | Response::Ruled
+        | Response::Reclaimed(_)
         | Response::Purging { .. }
         | Response::Registered { .. }
         | Response::Accepted { .. }

@@ -91,6 +91,7 @@ impl Core {
             Response::Rejected(_)
             | Response::Done
             | Response::Ruled
+            | Response::Reclaimed(_)
             | Response::Purging { .. }
             | Response::Registered { .. }
             | Response::Accepted { .. }

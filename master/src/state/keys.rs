@@ -225,9 +225,10 @@ impl KeyTable {
             | Response::Purging { .. }
             | Response::Done => true,
             Response::Rejected(rejection) => rejection.is_kept_under_key(),
-            Response::Registered { .. } | Response::Subscribed { .. } | Response::Judged { .. } => {
-                false
-            }
+            Response::Registered { .. }
+            | Response::Subscribed { .. }
+            | Response::Judged { .. }
+            | Response::Reclaimed(_) => false,
         };
         if is_kept {
             let (number, response, index) = (self.next, response.clone(), now.index);

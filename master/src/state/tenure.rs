@@ -17,6 +17,7 @@ use resources::stack::Stack;
 
 use self::leases::Lease;
 use self::purges::{Claim, PurgeId};
+pub use self::reclaim::Reclaimed;
 use super::agents::Agent;
 use super::operations::Stamp;
 use super::safeguards::{VolumeName, name_of};

@@ -8,6 +8,7 @@ use resources::resource::Resource;
 use serde::{Deserialize, Serialize};
 
 use super::super::rejection::{Rejection, list};
+use super::super::tenure::Reclaimed;
 use super::super::tenure::purges::PurgeId;
 use super::super::transactions::TransactionId;
 
@@ -62,6 +63,8 @@ pub enum Response {
         /// Its number.
         purge_id: PurgeId,
     },
+    /// Leases and purges have given these orders. No command names them, and the trail has to.
+    Reclaimed(Vec<Reclaimed>),
     /// The state says no and is as it was.
     Rejected(Rejection),
 }
@@ -87,6 +90,7 @@ impl fmt::Display for Response {
             Self::Judged { unused, made } => {
                 write!(f, "judged, unused {}, made {}", list(unused), list(made))
             }
+            Self::Reclaimed(orders) => write!(f, "reclaimed by {} orders", orders.len()),
             Self::Ruled => f.write_str("ruled"),
             Self::Purging { purge_id } => write!(f, "purging as {purge_id}"),
             Self::Rejected(rejection) => write!(f, "rejected: {rejection}"),

@@ -6,11 +6,12 @@ use std::slice;
 use std::time::Duration;
 
 use resources::collection::Resources;
-use resources::id::{AgentId, OperationId};
+use resources::id::{AgentId, OperationId, Principal};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::stack::Stack;
 use resources::time::Timestamp;
+use serde::{Deserialize, Serialize};
 
 use super::Tenure;
 use super::leases::Warning;
@@ -71,6 +72,19 @@ impl Agent {
     }
 }
 
+/// An order that nobody called for by itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reclaimed {
+    /// The purge that it is part of; none when a lease has run out.
+    pub purge_id: Option<PurgeId>,
+    /// Who began that purge.
+    pub principal: Option<Principal>,
+    /// Its name.
+    pub operation_id: OperationId,
+    /// What it does.
+    pub operation: Operation,
+}
+
 /// One look at one agent.
 struct Look<'a> {
     now: Moment,
@@ -79,6 +93,7 @@ struct Look<'a> {
     name: &'a OperationId,
     steps: usize,
     effects: Vec<Effect>,
+    orders: Vec<Reclaimed>,
 }
 
 impl State {
@@ -92,7 +107,8 @@ impl State {
     ) -> (Response, Vec<Effect>) {
         let Some(agent) = self.agent(agent_id) else { return (Response::Done, Vec::new()) };
         let purges: Vec<PurgeId> = agent.tenure.claims.keys().copied().collect();
-        let mut look = Look { now, agent_id, name, steps: 0, effects: Vec::new() };
+        let mut look =
+            Look { now, agent_id, name, steps: 0, effects: Vec::new(), orders: Vec::new() };
         for purge_id in [None].into_iter().chain(purges.into_iter().map(Some)) {
             let agent = self.agent(agent_id).expect("no step removes it");
             let room = RECLAIM_STEPS_MAX - look.steps;
@@ -105,7 +121,7 @@ impl State {
             }
         }
         look.effects.extend((look.steps > 0).then(|| Effect::CapacityChanged(agent_id.clone())));
-        (Response::Done, look.effects)
+        (Response::Reclaimed(look.orders), look.effects)
     }
 
     fn take_step(&mut self, look: &mut Look<'_>, purge_id: Option<PurgeId>, step: Step) {
@@ -138,6 +154,12 @@ impl State {
         // The orders before it have filled the agent's queue: it is due at a later look.
         let Ok((_, effects)) = ordered else { return };
         look.effects.extend(effects.into_iter().filter(|it| matches!(it, Effect::Order(_))));
+        look.orders.push(Reclaimed {
+            purge_id,
+            principal,
+            operation_id: name,
+            operation: order.clone(),
+        });
         let Some(id) = purge_id else { return };
         let agent = self.agent_mut(look.agent_id).expect("no step removes it");
         let last_order = agent.last_given();
