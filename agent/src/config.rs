@@ -92,7 +92,7 @@ pub struct Flags {
     /// What happens to old executors at a start: reconnect or cleanup
     #[arg(long, value_name = "reconnect|cleanup", default_value = "reconnect")]
     pub recover: String,
-    /// Whether a damaged checkpoint ends the agent
+    /// Accepted for Mesos' sake; a damaged checkpoint always ends the agent
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
           default_value = "true", default_missing_value = "true")]
     pub strict: String,

@@ -127,7 +127,8 @@ async fn in_full(client: &mut Client, path: &str) -> Result<Vec<Value>, Failure>
 const STANDING: [&str; 6] =
     ["presence", "unreachable_in", "absent_since", "activation", "drain", "status"];
 
-/// In one word or two: whether it is to be used, and whether it is there.
+/// In few words: whether it differs from the log, whether it is to be used, and
+/// whether it is there.
 fn state(standing: &Value) -> String {
     let there = match standing["presence"].as_str() {
         Some("UNREACHABLE") => Some("unreachable"),
@@ -139,11 +140,10 @@ fn state(standing: &Value) -> String {
         Some(used) if used != "ACTIVE" => Some(used.to_lowercase()),
         _ => None,
     };
-    match (used, there) {
-        (Some(used), Some(there)) => format!("{used}, {there}"),
-        (Some(used), None) => used,
-        (None, there) => there.unwrap_or("active").to_owned(),
-    }
+    let status = text(&standing["status"]).to_lowercase();
+    let differs = ["diverged", "regressed"].into_iter().find(|word| status.starts_with(word));
+    let words: Vec<&str> = [differs, used.as_deref(), there].into_iter().flatten().collect();
+    if words.is_empty() { "active".to_owned() } else { words.join(", ") }
 }
 
 /// Every agent that the leader knows, with a key `state` added.

@@ -313,7 +313,7 @@ pub(super) fn volume(
 }
 
 const HEADERS: [&str; 9] =
-    ["ID", "ROLE", "AGENT", "MB", "PATH", "CREATOR", "DISK", "LABELS", "STATE"];
+    ["ID", "ROLE", "AGENT", "MB", "PATH", "STATE", "CREATOR", "DISK", "LABELS"];
 
 fn cells(volume: &Value) -> Vec<String> {
     let source = &volume["resource"]["disk"]["source"];
@@ -325,9 +325,6 @@ fn cells(volume: &Value) -> Vec<String> {
         text(&volume["agent_id"]),
         text(&volume["size"]).trim_end_matches(".0").to_owned(),
         text(&volume["container_path"]),
-        text(&volume["creator"]),
-        format!("{} {root}", text(&volume["disk_type"])).trim_end().to_owned(),
-        resource::listed_labels(&volume["labels"]),
         match (&volume["unavailable"], &volume["confirmed"]) {
             (Value::Bool(true), _) => "unavailable",
             _ if volume["restorable_for"].is_number() => "trash",
@@ -336,12 +333,15 @@ fn cells(volume: &Value) -> Vec<String> {
             _ => "ready",
         }
         .to_owned(),
+        text(&volume["creator"]),
+        format!("{} {root}", text(&volume["disk_type"])).trim_end().to_owned(),
+        resource::listed_labels(&volume["labels"]),
     ]
 }
 
 fn list(volumes: Vec<Value>) -> Listing {
     let rows = volumes.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), narrow: 5, rows, json: Value::Array(volumes) }
+    Listing { headers: HEADERS.to_vec(), narrow: 6, rows, json: Value::Array(volumes) }
 }
 
 async fn inspect(client: &mut Client, output: Output, asked: &Inspect) -> Result<(), Failure> {
@@ -381,7 +381,7 @@ mod tests {
             "confirmed": false, "labels": [{"key": "env", "value": "prod"}, {"key": "team"}],
             "resource": {"disk": {"source": {"type": "PATH", "path": {"root": "/ssd"}}}}});
         let expected =
-            ["v1", "ads", "c-S0", "512", "data", "", "PATH /ssd", "env=prod team", "pending"];
+            ["v1", "ads", "c-S0", "512", "data", "pending", "", "PATH /ssd", "env=prod team"];
         assert_eq!(cells(&volume), expected);
     }
 }

@@ -55,7 +55,10 @@ impl Forbidden {
 }
 
 fn who(principal: Option<&Principal>) -> String {
-    principal.map_or_else(|| "nobody".to_owned(), |principal| format!("principal '{principal}'"))
+    principal.map_or_else(
+        || "a caller without a principal".to_owned(),
+        |principal| format!("principal '{principal}'"),
+    )
 }
 
 /// One thing that must be granted.

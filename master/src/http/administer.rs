@@ -17,7 +17,7 @@ use super::execute::until_decided;
 use super::incoming::Incoming;
 use super::options::{Earnest, Options};
 use super::{App, dry_run};
-use crate::auth::Action;
+use crate::auth::{Action, Forbidden};
 use crate::leader::{Administration, Consistency};
 use crate::state::command::CommandKind;
 use crate::state::rejection::Rejection;
@@ -70,8 +70,8 @@ pub(super) async fn execute(
 
 impl Asked {
     fn of(call: Call) -> Result<Self, Failure> {
-        const MARK_GONE: (Action, &str) = (Action::MarkAgentGone, "mark agents gone");
-        const DRAIN: (Action, &str) = (Action::DrainAgent, "drain agents");
+        const MARK_GONE: (Action, &str) = (Action::MarkAgentGone, "give up");
+        const DRAIN: (Action, &str) = (Action::DrainAgent, "drain");
         // Members that the type does not name are of no account.
         match (call.r#type(), call) {
             (Type::MarkAgentGone, Call { mark_agent_gone: Some(asked), .. }) => {
@@ -92,13 +92,13 @@ impl Asked {
             (Type::DeactivateAgent, Call { deactivate_agent: Some(asked), .. }) => {
                 let agent_id = agent_id(&asked.agent_id).ok_or_else(unknown)?;
                 let kind = CommandKind::Deactivate { agent_id: agent_id.clone() };
-                let needs = &[(Action::DeactivateAgent, "deactivate agents")];
+                let needs = &[(Action::DeactivateAgent, "deactivate")];
                 Ok(Self { agent_id, kind, needs })
             }
             (Type::ReactivateAgent, Call { reactivate_agent: Some(asked), .. }) => {
                 let agent_id = agent_id(&asked.agent_id).ok_or_else(unknown)?;
                 let kind = CommandKind::Reactivate { agent_id: agent_id.clone() };
-                let needs = &[(Action::ReactivateAgent, "reactivate agents")];
+                let needs = &[(Action::ReactivateAgent, "reactivate")];
                 Ok(Self { agent_id, kind, needs })
             }
             _ => Err(Failure::bad_request("Expecting a command about an agent")),
@@ -111,8 +111,7 @@ fn permitted(app: &App, incoming: &Incoming, asked: &Asked) -> Result<(), Failur
     let principal = incoming.principal.as_ref();
     for (action, what) in asked.needs {
         if !app.config.authorizer.may(principal, *action, None) {
-            let who = principal.map_or("nobody".to_owned(), |name| format!("principal '{name}'"));
-            return Err(Failure::Forbidden(format!("{who} may not {what}")));
+            return Err(Forbidden::of(principal, what, "agents").into());
         }
     }
     Ok(())

@@ -57,8 +57,8 @@ pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepa
     let next_step = match &difference {
         None => "wait until the agent is connected: it is asked what it holds".to_owned(),
         Some(_) => format!(
-            "put back the disk that the agent had, or accept what it holds: holdfast agent \
-             reconcile {} --accept",
+            "put back the newer disk of whichever side was restored, or accept what the agent \
+             holds: holdfast agent reconcile {} --accept",
             agent.id
         ),
     };
