@@ -101,7 +101,7 @@ impl Archive {
             let reason = "its checksum is another one".to_owned();
             return Err(BadArchive::Damaged { reason });
         }
-        if message(&mut from)?.is_some() {
+        if filled(&mut from, &mut [0])? {
             let reason = "something stands behind its end".to_owned();
             return Err(BadArchive::Damaged { reason });
         }

@@ -165,3 +165,10 @@ proptest! {
         prop_assert_eq!(read, bytes == archive());
     }
 }
+
+#[test]
+fn a_backup_ends_with_its_checksum() {
+    let longer = [archive(), vec![0]].concat();
+    let refusal = Archive::read(longer.as_slice()).unwrap_err().to_string();
+    assert_eq!(refusal, "it is damaged: something stands behind its end");
+}
