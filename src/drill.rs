@@ -17,6 +17,10 @@ mod agents;
 mod campaign;
 mod masters;
 
+/// `holdfast drill list` has no flags.
+#[derive(Debug, clap::Args)]
+struct List;
+
 /// Flags of `holdfast drill leader-kill`.
 #[derive(Debug, clap::Args)]
 struct LeaderKill {
@@ -105,7 +109,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         return Err(Failure::Usage("drill: name one; see: holdfast drill list".to_owned()));
     };
     match name.as_str() {
-        "list" => cli::print(&campaign::list()),
+        "list" => LIST.parse::<List>(flags).and_then(|_| cli::print(&campaign::list())),
         "run" => campaign::run(flags).await,
         "leader-kill" => leader_kill(flags).await,
         "framework-failover" => framework_failover(flags).await,
