@@ -81,7 +81,7 @@ pub use env::Environment;
 pub use error::{ClusterIdError, FatalError, ProposeError, StartError, Wiped};
 pub use leadership::Leadership;
 pub use machine::{AppliedBatch, Batch, Chunk, Committed, CorruptSnapshot, Machine};
-pub use membership::{Member, MembershipError, Role};
+pub use membership::{Member, MemberChange, MembershipError, Role};
 pub use node::Node;
 pub use offline::{
     Content, Facts, LogEntry, Offline, ReplayError, Salvage, Unappliable, is_initialised, salvage,

@@ -5,6 +5,7 @@
 //! One change at a time. A change that its caller gave up, or whose leader died, is finished by
 //! `finish.rs`, so a cluster never stays between two sets of voters.
 
+mod change;
 mod error;
 mod finish;
 mod picture;
@@ -29,6 +30,7 @@ use crate::node::Node;
 use crate::reads::not_leading;
 use crate::types::{LogId, Peer};
 
+pub use change::MemberChange;
 pub use error::MembershipError;
 pub(crate) use finish::Finisher;
 use picture::Picture;
@@ -122,16 +124,10 @@ impl<M: Machine> Node<M> {
     pub async fn promote(&self, id: MasterId) -> Result<LogIndex, MembershipError> {
         let _changing = self.changing().await?;
         let picture = self.leading()?;
-        picture.expect_member(id)?;
-        if picture.role(id.0) == Role::Voter {
+        if picture.expect_role(id)? == Role::Voter {
             return Ok(picture.index());
         }
-        let picture = self
-            .judged(self.inner.config.election_timeout_max(), |picture| {
-                picture.expect_caught_up(id)?;
-                picture.expect_quorum(&picture.voters_with(&[id.0], &[]))
-            })
-            .await?;
+        let picture = self.judge_promotion(id).await?;
         self.commit(&picture, ChangeMembers::AddVoterIds(BTreeSet::from([id.0]))).await
     }
 
@@ -143,16 +139,11 @@ impl<M: Machine> Node<M> {
     pub async fn remove(&self, id: MasterId) -> Result<LogIndex, MembershipError> {
         let _changing = self.changing().await?;
         let picture = self.leading()?;
-        picture.expect_member(id)?;
         let ids = BTreeSet::from([id.0]);
-        if picture.role(id.0) == Role::Learner {
+        if picture.expect_role(id)? == Role::Learner {
             return self.commit(&picture, ChangeMembers::RemoveNodes(ids)).await;
         }
-        let picture = self
-            .judged(self.inner.config.election_timeout_max(), |picture| {
-                picture.expect_quorum(&picture.voters_with(&[], &[id.0]))
-            })
-            .await?;
+        let picture = self.judge_removal(id).await?;
         self.step_aside_for(id).await?;
         self.commit(&picture, ChangeMembers::RemoveVoters(ids)).await
     }
@@ -176,25 +167,21 @@ impl<M: Machine> Node<M> {
         }
         let _changing = self.changing().await?;
         let picture = self.leading()?;
-        if !picture.has(old.0) && picture.has(new.0) && picture.role(new.0) == Role::Voter {
+        if picture.is_replaced(old, new) {
             return Ok(picture.index());
         }
         picture.expect_member(old)?;
         self.step_aside_for(old).await?;
         self.add(new, address).await?;
-        let voters = |picture: &Picture| match picture.role(old.0) {
-            Role::Learner => picture.voters_with(&[], &[]),
-            Role::Voter => picture.voters_with(&[new.0], &[old.0]),
-        };
         let picture = self
             .judged(PATIENCE, |picture| {
                 picture.expect_caught_up(new)?;
-                picture.expect_quorum(&voters(picture))
+                picture.expect_quorum(&picture.voters_replacing(old, new))
             })
             .await?;
         let change = match picture.role(old.0) {
             Role::Learner => ChangeMembers::RemoveNodes(BTreeSet::from([old.0])),
-            Role::Voter => ChangeMembers::ReplaceAllVoters(voters(&picture)),
+            Role::Voter => ChangeMembers::ReplaceAllVoters(picture.voters_replacing(old, new)),
         };
         self.commit(&picture, change).await
     }
@@ -245,8 +232,24 @@ impl<M: Machine> Node<M> {
 
     async fn add(&self, id: MasterId, address: &str) -> Result<LogIndex, MembershipError> {
         let picture = self.leading()?;
+        let Some(hello) = self.newcomer(&picture, id, address).await? else {
+            return Ok(picture.index());
+        };
+        // Before the first entry goes there: by this the new member sees that it is meant.
+        self.inner.members.adopt(&Stores::from([(id.0, hello.store)]));
+        let peer = Peer { addr: address.to_owned(), store: hello.store };
+        self.commit(&picture, ChangeMembers::AddNodes(BTreeMap::from([(id.0, peer)]))).await
+    }
+
+    /// Who would be added; none when it is a member at this address already.
+    async fn newcomer(
+        &self,
+        picture: &Picture,
+        id: MasterId,
+        address: &str,
+    ) -> Result<Option<wire::Hello>, MembershipError> {
         match picture.peer(id.0) {
-            Some(peer) if peer.addr == address => return Ok(picture.index()),
+            Some(peer) if peer.addr == address => return Ok(None),
             Some(peer) => {
                 let address = peer.addr.clone();
                 return Err(MembershipError::AlreadyMember { id, address });
@@ -259,10 +262,20 @@ impl<M: Machine> Node<M> {
             let reason = "its directory belongs to a cluster already".to_owned();
             return Err(MembershipError::Refused { id, address: address.to_owned(), reason });
         }
-        // Before the first entry goes there: by this the new member sees that it is meant.
-        self.inner.members.adopt(&Stores::from([(id.0, hello.store)]));
-        let peer = Peer { addr: address.to_owned(), store: hello.store };
-        self.commit(&picture, ChangeMembers::AddNodes(BTreeMap::from([(id.0, peer)]))).await
+        Ok(Some(hello))
+    }
+
+    async fn judge_promotion(&self, id: MasterId) -> Result<Picture, MembershipError> {
+        let check = |picture: &Picture| {
+            picture.expect_caught_up(id)?;
+            picture.expect_quorum(&picture.voters_with(&[id.0], &[]))
+        };
+        self.judged(self.inner.config.election_timeout_max(), check).await
+    }
+
+    async fn judge_removal(&self, id: MasterId) -> Result<Picture, MembershipError> {
+        let check = |picture: &Picture| picture.expect_quorum(&picture.voters_with(&[], &[id.0]));
+        self.judged(self.inner.config.election_timeout_max(), check).await
     }
 
     /// Whoever answers at `address`, if it is `id` and has a directory that is its own.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::call::{Key, Mutating};
 use super::client::Client;
 use super::listing::{Listing, View};
-use super::mutation::confirm;
+use super::mutation::{Mutation, confirm};
 use super::output::{Output, text};
 use super::status;
 use crate::exit::Failure;
@@ -37,12 +37,16 @@ pub(super) enum Command {
         /// Its peer address
         #[arg(value_name = "HOST:PORT")]
         peer: String,
+        #[command(flatten)]
+        mutation: Mutation,
     },
     /// Make a learner that has caught up a voter
     #[command(after_help = "Example: holdfast server promote 4")]
     Promote {
         /// Its number
         id: u64,
+        #[command(flatten)]
+        mutation: Mutation,
     },
     /// Let a member go; a leader hands leadership over first
     #[command(after_help = "Example: holdfast server remove 1")]
@@ -52,6 +56,8 @@ pub(super) enum Command {
         /// Do not ask
         #[arg(long)]
         yes: bool,
+        #[command(flatten)]
+        mutation: Mutation,
     },
     /// Put a new master in the place of a member, in one step
     #[command(after_help = "Example: holdfast server replace 1 4 10.0.0.4:6050")]
@@ -66,12 +72,16 @@ pub(super) enum Command {
         /// Do not ask
         #[arg(long)]
         yes: bool,
+        #[command(flatten)]
+        mutation: Mutation,
     },
     /// Give leadership to another voter
     #[command(after_help = "Example: holdfast server transfer-leader 2")]
     TransferLeader {
         /// To whom [default: the one with the longest log]
         to: Option<u64>,
+        #[command(flatten)]
+        mutation: Mutation,
     },
 }
 
@@ -81,29 +91,38 @@ pub(super) async fn run(
     output: Output,
     command: Command,
 ) -> Result<(), Failure> {
-    let (call, body) = match command {
+    let (verb, body, mutation) = match command {
         Command::List(view) => return members(client, output, &view).await,
         Command::Status(view) => {
             let look = async |client: &mut Client| Ok(status::list(&status::all(client).await));
             return view.show(client, output, look).await;
         }
-        Command::Add { id, peer } => ("add", json!({"id": id, "peer": peer})),
-        Command::Promote { id } => ("promote", json!({"id": id})),
-        Command::Remove { id, yes } => {
-            if !yes {
+        Command::Add { id, peer, mutation } => ("add", json!({"id": id, "peer": peer}), mutation),
+        Command::Promote { id, mutation } => ("promote", json!({"id": id}), mutation),
+        Command::Remove { id, yes, mutation } => {
+            if !(yes || mutation.is_dry_run()) {
                 confirm(&format!("Remove master {id} from the cluster?"))?;
             }
-            ("remove", json!({"id": id}))
+            ("remove", json!({"id": id}), mutation)
         }
-        Command::Replace { old, new, peer, yes } => {
-            if !yes {
+        Command::Replace { old, new, peer, yes, mutation } => {
+            if !(yes || mutation.is_dry_run()) {
                 confirm(&format!("Replace master {old} by master {new} at {peer}?"))?;
             }
-            ("replace", json!({"old": old, "new": new, "peer": peer}))
+            ("replace", json!({"old": old, "new": new, "peer": peer}), mutation)
         }
-        Command::TransferLeader { to } => ("transfer-leader", json!({"to": to})),
+        Command::TransferLeader { to, mutation } => {
+            ("transfer-leader", json!({"to": to}), mutation)
+        }
     };
-    change(client, call, &body).await?;
+    let path = format!("/api/v1/servers/{verb}");
+    if mutation.is_dry_run() {
+        return mutation.send(client, output, &path, &body, None).await;
+    }
+    let progress = Progress::begin(format!("server {verb}: the masters see to it"));
+    let wait = mutation.patience().unwrap_or_default().max(PATIENCE);
+    change(client, &Mutating { path, body: &body, wait, key: Key::None, if_version: None }).await?;
+    drop(progress);
     // Of whoever leads by now: only the leader knows how the others are.
     members(client, output, &View::default()).await
 }
@@ -114,14 +133,10 @@ async fn members(client: &mut Client, output: Output, view: &View) -> Result<(),
 }
 
 /// Asks for a change, again when the answer is lost: a change that is done already is done.
-async fn change(client: &mut Client, call: &str, body: &Value) -> Result<(), Failure> {
-    let path = format!("/api/v1/servers/{call}");
-    let _progress = Progress::begin(format!("server {call}: the masters see to it"));
+async fn change(client: &mut Client, call: &Mutating<'_>) -> Result<(), Failure> {
     let mut attempt = 1;
     loop {
-        let call =
-            Mutating { path: path.clone(), body, wait: PATIENCE, key: Key::None, if_version: None };
-        match client.execute(&call).await {
+        match client.execute(call).await {
             Ok(_) => return Ok(()),
             Err(Failure::Unknown(_)) if attempt < ATTEMPTS_MAX => attempt += 1,
             Err(failure) => return Err(failure),

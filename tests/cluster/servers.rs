@@ -182,6 +182,12 @@ async fn changes_that_cannot_be_are_refused_and_change_nothing() {
         let output = server(&dev, &arguments);
         assert_eq!(output.status.code(), Some(code), "{arguments:?}: {}", errors(&output));
         assert!(errors(&output).contains(text), "{arguments:?}: {}", errors(&output));
+        let tried = server(&dev, &[&arguments[..], &["--dry-run"]].concat());
+        assert_eq!(tried.status.code(), Some(code), "{arguments:?}: {}", errors(&tried));
+        assert!(errors(&tried).contains(text), "{arguments:?}: {}", errors(&tried));
+    }
+    for id in ["1", "2", "3"] {
+        assert_success(&server(&dev, &["remove", id, "--dry-run"]));
     }
     // A change that would leave no quorum.
     let silent = (1..=3).find(|id| *id != leader(&members(&dev))).unwrap();
@@ -190,8 +196,10 @@ async fn changes_that_cannot_be_are_refused_and_change_nothing() {
         .await
         .unwrap();
     let healthy = (1..=3).find(|id| ![silent, leader(&members(&dev))].contains(id)).unwrap();
-    let output = server(&dev, &["remove", &healthy.to_string(), "--yes"]);
-    assert_eq!(output.status.code(), Some(5), "{}", errors(&output));
-    assert!(errors(&output).contains("would lose the quorum"), "{}", errors(&output));
+    for flag in ["--dry-run", "--yes"] {
+        let output = server(&dev, &["remove", &healthy.to_string(), flag]);
+        assert_eq!(output.status.code(), Some(5), "{}", errors(&output));
+        assert!(errors(&output).contains("would lose the quorum"), "{}", errors(&output));
+    }
     assert_eq!(ids(&members(&dev), "voter"), before);
 }

@@ -79,6 +79,17 @@ pub(super) async fn answer(
     read::json(incoming, &answer)
 }
 
+/// What would come of a call that changes no resources.
+pub(super) fn verdict(incoming: &Incoming, refusal: Option<&Failure>) -> Result<Response, Failure> {
+    let answer = Answer {
+        dry_run: true,
+        would_be_accepted: refusal.is_none(),
+        changes: Vec::new(),
+        failing: refusal.into_iter().map(Failing::from).collect(),
+    };
+    read::json(incoming, &answer)
+}
+
 /// What would come of a command about one agent.
 pub(super) fn command(
     app: &App,

@@ -5,7 +5,7 @@
 
 use axum::response::Response;
 use edge::media::Media;
-use raft::{Member, MembershipError, Role};
+use raft::{Member, MemberChange, MembershipError, Role};
 use resources::id::MasterId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -13,11 +13,12 @@ use serde::{Deserialize, Serialize};
 use super::error::Failure;
 use super::incoming::Incoming;
 use super::negotiate;
+use super::options::{Earnest, Options};
 use super::route::MemberCall;
-use super::{App, read};
+use super::{App, dry_run, read};
 use crate::auth::Action;
 use crate::config::Address;
-use crate::leader::{Leadership, MemberChange};
+use crate::leader::Leadership;
 
 /// One entry of `/api/v1/servers`.
 #[derive(Debug, Serialize)]
@@ -96,7 +97,7 @@ struct Successor {
     to: Option<u64>,
 }
 
-/// Carries one change out.
+/// Carries one change out, or says what would come of it.
 pub(super) async fn change(
     app: &App,
     incoming: &mut Incoming,
@@ -106,15 +107,24 @@ pub(super) async fn change(
         Media::Json => {}
         Media::Protobuf => return Err(Failure::UnsupportedMediaType),
     }
+    let earnest = Options::of_cluster(incoming)?.earnest;
     let change = decode(call, &incoming.bytes().await?)?;
     if !app.config.authorizer.may(incoming.principal.as_ref(), Action::ManageServers, None) {
         return Err(Failure::Forbidden("the members are not yours to change".to_owned()));
     }
-    match app.handle.change_members(&change).await {
-        Ok(()) => list(app, incoming),
-        Err(MembershipError::NotLeader { .. }) => Err(app.not_here(incoming)),
-        Err(MembershipError::NoQuorum | MembershipError::Stopped) => Err(Failure::NoLeader),
-        Err(error) => Err(Failure::Members(error)),
+    let outcome = match earnest {
+        Earnest::DryRun => app.handle.try_members(&change).await,
+        Earnest::Real => app.handle.change_members(&change).await,
+    };
+    let refusal = match outcome {
+        Ok(()) => None,
+        Err(MembershipError::NotLeader { .. }) => return Err(app.not_here(incoming)),
+        Err(MembershipError::NoQuorum | MembershipError::Stopped) => return Err(Failure::NoLeader),
+        Err(error) => Some(Failure::Members(error)),
+    };
+    match earnest {
+        Earnest::DryRun => dry_run::verdict(incoming, refusal.as_ref()),
+        Earnest::Real => refusal.map_or_else(|| list(app, incoming), Err),
     }
 }
 

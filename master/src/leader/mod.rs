@@ -79,7 +79,6 @@ pub use self::counts::{AgentCounts, Counts, OfferCounts, OperationCounts};
 pub use self::event::{SessionView, SessionViews};
 pub use self::handle::Handle;
 pub(crate) use self::handle::Session;
-pub use self::members::MemberChange;
 pub(crate) use self::outbox::Fenced;
 pub use self::request::{
     Accepted, Administration, Call, Granted, NotSettled, ProposeFailure, Refusal, Request, Ruling,

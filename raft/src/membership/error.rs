@@ -143,3 +143,9 @@ impl From<ProposeError> for MembershipError {
         }
     }
 }
+
+impl MembershipError {
+    pub(super) fn no_successor() -> Self {
+        Self::Impossible { reason: "there is no other voter that answers".to_owned() }
+    }
+}

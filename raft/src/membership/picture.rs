@@ -15,6 +15,7 @@ use crate::node::Node;
 use crate::types::{LogId, Peer, StoredMembership};
 
 /// The members as one node sees them.
+#[derive(Clone)]
 pub(super) struct Picture {
     pub(super) me: u64,
     pub(super) is_leading: bool,
@@ -99,6 +100,35 @@ impl Picture {
         voters
     }
 
+    /// The voters after `new` has taken the place of `old`.
+    pub(super) fn voters_replacing(&self, old: MasterId, new: MasterId) -> BTreeSet<u64> {
+        match self.role(old.0) {
+            Role::Learner => self.voters_with(&[], &[]),
+            Role::Voter => self.voters_with(&[new.0], &[old.0]),
+        }
+    }
+
+    pub(super) fn is_replaced(&self, old: MasterId, new: MasterId) -> bool {
+        !self.has(old.0) && self.has(new.0) && self.role(new.0) == Role::Voter
+    }
+
+    pub(super) fn expect_role(&self, id: MasterId) -> Result<Role, MembershipError> {
+        self.expect_member(id).map(|_| self.role(id.0))
+    }
+
+    /// This member could lead, or, when none is named, another one.
+    pub(super) fn expect_successor(&self, to: Option<MasterId>) -> Result<(), MembershipError> {
+        let Some(id) = to else {
+            let is_alone = self.voters_with(&[], &[self.me]).is_disjoint(&self.answering);
+            return if is_alone { Err(MembershipError::no_successor()) } else { Ok(()) };
+        };
+        if self.expect_role(id)? == Role::Learner {
+            let reason = format!("master {id} is a learner and cannot lead");
+            return Err(MembershipError::Impossible { reason });
+        }
+        self.expect_answering(id)
+    }
+
     pub(super) fn expect_member(&self, id: MasterId) -> Result<&Peer, MembershipError> {
         self.peer(id.0).ok_or(MembershipError::NotAMember { id })
     }
@@ -120,6 +150,10 @@ impl Picture {
         if lag > LAG_MAX || self.matched(id.0).is_none() {
             return Err(MembershipError::NotCaughtUp { id, lag, limit: LAG_MAX });
         }
+        self.expect_answering(id)
+    }
+
+    pub(super) fn expect_answering(&self, id: MasterId) -> Result<(), MembershipError> {
         if !self.answering.contains(&id.0) {
             return Err(MembershipError::NotAnswering { id });
         }
