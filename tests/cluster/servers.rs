@@ -150,7 +150,9 @@ async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
 
 #[tokio::test]
 async fn leadership_is_given_to_whom_it_is_asked_for() {
-    let dev = Dev::start(3, 0);
+    let dev = Dev::start_with(3, 0, &["--master-flag=audit-trail-mb=8"]);
+    // Waits until all features are in force: the trail takes these changes only from then on.
+    dev.last_log().await;
     let first = leader(&members(&dev));
     let to = if first == 3 { 1 } else { 3 };
     for _ in 0..2 {
@@ -160,6 +162,9 @@ async fn leadership_is_given_to_whom_it_is_asked_for() {
     }
     assert_success(&server(&dev, &["transfer-leader"]));
     assert_ne!(leader(&members(&dev)), to);
+    let trail = holdfast(&["--master", &addresses(&dev, 2)[0], "-o", "json", "audit", "list"]);
+    let trail = String::from_utf8_lossy(&trail.stdout);
+    assert!(trail.contains(&format!("transfer leadership to master {to}")), "{trail}");
     dev.assert_no_errors();
 }
 

@@ -47,7 +47,7 @@ struct Entry {
     before: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     after: Vec<String>,
-    /// `accepted`, `refused` or `tried`.
+    /// `accepted`, `refused`, `tried` or `begun`.
     outcome: &'static str,
     /// What came of it in words, or what exactly was asked.
     detail: String,
@@ -206,6 +206,7 @@ impl Entry {
     fn of_edge((index, slot): (u64, usize), request: &EdgeRequest) -> Self {
         let (outcome, detail) = match &request.outcome {
             EdgeOutcome::Tried => ("tried", String::new()),
+            EdgeOutcome::Begun => ("begun", String::new()),
             EdgeOutcome::Refused { status, reason } => ("refused", format!("{status}: {reason}")),
         };
         Self {

@@ -86,8 +86,7 @@ impl Gathered {
         if let Some((_, times)) = self.requests.get_mut(&kind) {
             *times = times.saturating_add(1);
         } else if self.requests.len() < EDGE_REQUESTS_MAX {
-            let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            self.requests.insert(kind, (Timestamp::default() + since, 1));
+            self.requests.insert(kind, (now(), 1));
         } else {
             self.omitted += 1;
         }
@@ -104,17 +103,42 @@ pub(crate) async fn tell(app: Arc<App>) {
             continue;
         }
         let Some(kind) = app.refusals.take() else { continue };
-        let told = app.handle.administer(Administration {
-            principal: None,
-            source: SourceAddr("master".into()),
-            key: None,
-            if_versions: BTreeMap::new(),
-            kind,
-        });
-        if let Err(error) = told.await {
-            tracing::info!(%error, "refused requests did not come into the trail");
-        }
+        record(&app, kind).await;
     }
+}
+
+/// Tells the log of something that is about to be done without it. Before, and not after: this
+/// master may not lead by then.
+pub(super) async fn announce(app: &App, incoming: &Incoming, call: &str) {
+    let request = EdgeRequest {
+        at: now(),
+        principal: incoming.principal.clone(),
+        source: SourceAddr(host(incoming)),
+        call: brief(call),
+        outcome: EdgeOutcome::Begun,
+        times: 1,
+    };
+    let kind = CommandKind::RecordRequests { requests: vec![request], omitted: 0 };
+    if app.handle.level() >= kind.needs() {
+        record(app, kind).await;
+    }
+}
+
+async fn record(app: &App, kind: CommandKind) {
+    let told = app.handle.administer(Administration {
+        principal: None,
+        source: SourceAddr("master".into()),
+        key: None,
+        if_versions: BTreeMap::new(),
+        kind,
+    });
+    if let Err(error) = told.await {
+        tracing::info!(%error, "requests did not come into the trail");
+    }
+}
+
+fn now() -> Timestamp {
+    Timestamp::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// Whether the answer is a refusal that did not come from the log. What is answered under a key,

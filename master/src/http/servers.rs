@@ -15,7 +15,7 @@ use super::incoming::Incoming;
 use super::negotiate;
 use super::options::{Earnest, Options};
 use super::route::MemberCall;
-use super::{App, dry_run, read};
+use super::{App, dry_run, read, refusals};
 use crate::auth::Action;
 use crate::config::Address;
 use crate::leader::Leadership;
@@ -114,7 +114,10 @@ pub(super) async fn change(
     }
     let outcome = match earnest {
         Earnest::DryRun => app.handle.try_members(&change).await,
-        Earnest::Real => app.handle.change_members(&change).await,
+        Earnest::Real => {
+            refusals::announce(app, incoming, &change.to_string()).await;
+            app.handle.change_members(&change).await
+        }
     };
     let refusal = match outcome {
         Ok(()) => None,

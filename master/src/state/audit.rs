@@ -42,12 +42,16 @@ pub enum EdgeOutcome {
         /// And these words.
         reason: Text,
     },
+    /// It is permitted, and is carried out beside the state: a change of the members. If it fails,
+    /// a refusal follows.
+    Begun,
 }
 
 impl fmt::Display for EdgeRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.outcome {
             EdgeOutcome::Tried => write!(f, "{} tried", self.call)?,
+            EdgeOutcome::Begun => write!(f, "{} begun", self.call)?,
             EdgeOutcome::Refused { status, .. } => write!(f, "{} refused {status}", self.call)?,
         }
         write!(f, " ×{}", self.times)

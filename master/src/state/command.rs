@@ -362,6 +362,11 @@ impl CommandKind {
     pub fn needs(&self) -> u32 {
         match self {
             Self::SetRule(rule) => rule.needs(),
+            Self::RecordRequests { requests, .. }
+                if requests.iter().any(|it| it.outcome == EdgeOutcome::Begun) =>
+            {
+                level::TENURE
+            }
             Self::RecordRequests { .. } => level::SECURITY,
             Self::Safeguard { .. } | Self::EmptyTrash { .. } => level::SAFEGUARDS,
             Self::Renew { .. }

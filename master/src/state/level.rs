@@ -9,5 +9,5 @@ pub const SECURITY: u32 = 2;
 pub const SAFEGUARDS: u32 = 3;
 /// The owner guard.
 pub const OWNERS: u32 = 4;
-/// Leases, purges, and the record of which framework made what.
+/// Leases, purges, the record of which framework made what, and changes of members in the trail.
 pub const TENURE: u32 = 5;
