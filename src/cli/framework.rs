@@ -3,10 +3,9 @@
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::call::{Key, Mutating};
 use super::client::Client;
 use super::listing::{Listing, View};
-use super::mutation::confirm;
+use super::mutation::{Mutation, confirm};
 use super::output::{Output, print, print_data, text};
 use super::{named, resource, table};
 use crate::exit::Failure;
@@ -42,9 +41,8 @@ pub(super) struct Teardown {
     /// Do not ask
     #[arg(long)]
     yes: bool,
-    /// Say whether it would be done, and do nothing
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    mutation: Mutation,
 }
 
 /// Runs one.
@@ -111,29 +109,13 @@ async fn end(
 ) -> Result<(), Failure> {
     let id = text(&framework["id"]);
     let tasks = framework["tasks"].as_array().map_or(0, Vec::len);
-    if !(teardown.yes || teardown.dry_run) {
+    if !(teardown.yes || teardown.mutation.is_dry_run()) {
         let name = text(&framework["name"]);
         confirm(&format!("Remove framework {id} '{name}' and kill its {tasks} tasks?"))?;
     }
-    let query = if teardown.dry_run { "?dry_run=true" } else { "" };
-    let call = Mutating {
-        path: format!("/api/v1{query}"),
-        body: &json!({"type": "TEARDOWN", "teardown": {"framework_id": {"value": id}}}),
-        wait: std::time::Duration::ZERO,
-        key: Key::None,
-        if_version: None,
-    };
-    match client.execute(&call).await {
-        Ok(_) => {}
-        Err(Failure::Unknown(reason)) if !teardown.dry_run => {
-            let now = all(client).await?;
-            if !now.iter().any(|other| other["id"] == *id && other["state"] == COMPLETED) {
-                return Err(Failure::Unknown(reason));
-            }
-        }
-        Err(failure) => return Err(failure),
-    }
-    let state = if teardown.dry_run { "would be removed" } else { "removed" };
+    let body = json!({"type": "TEARDOWN", "teardown": {"framework_id": {"value": id}}});
+    client.execute(&teardown.mutation.call("/api/v1", &body)).await?;
+    let state = if teardown.mutation.is_dry_run() { "would be removed" } else { "removed" };
     match output.is_data() {
         true => print_data(output, &json!({"framework_id": id, "state": state})),
         false => print(&format!("framework {id} {state}, {tasks} tasks\n")),

@@ -218,7 +218,9 @@ async fn h07_a_mirror_of_the_events_is_the_state() {
     follower.agrees(&dev, "with the agent again").await;
     let teardown =
         json!({"type": "TEARDOWN", "teardown": {"framework_id": {"value": framework.id}}});
-    dev.post("/api/v1", &[], &teardown).await.expect("teardown", 200, "");
+    for what in ["teardown", "its repeat"] {
+        dev.post("/api/v1", &[("Idempotency-Key", "end")], &teardown).await.expect(what, 200, "");
+    }
     follower.agrees(&dev, "without the framework").await;
 }
 

@@ -2,29 +2,21 @@
 //! it is connected or not. Reservations and volumes stay. Must not know what that comes to on
 //! agents. Next: `administer.rs`.
 
+use std::collections::BTreeMap;
+
 use axum::body::Body;
 use axum::response::Response;
 use edge::form;
 use proto::mesos::v1::master::call::Teardown;
 use resources::id::FrameworkId;
-use serde::Serialize;
 
 use super::error::Failure;
 use super::incoming::Incoming;
 use super::options::{Earnest, Options};
-use super::{App, execute, read};
+use super::{App, dry_run, execute};
 use crate::auth::Action;
-use crate::leader::scheduler::SchedulerRefusal;
-use crate::leader::{Consistency, Refusal};
-
-/// The body of the answer to a dry run: it would be done, or this request would be refused.
-#[derive(Serialize)]
-struct DryRun {
-    dry_run: bool,
-    would_be_accepted: bool,
-    changes: [(); 0],
-    failing: [(); 0],
-}
+use crate::leader::{Administration, Consistency};
+use crate::state::command::CommandKind;
 
 /// The unversioned endpoint: `frameworkId=…` in a form body.
 pub(super) async fn legacy(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
@@ -51,33 +43,38 @@ pub(super) async fn call(
 
 async fn remove(app: &App, incoming: &Incoming, id: &str) -> Result<Response, Failure> {
     let options = Options::of(incoming)?;
-    let framework_id = permitted(app, incoming, id).await?;
+    let framework_id = permitted(app, incoming, id, &options).await?;
     if options.earnest == Earnest::DryRun {
-        let (changes, failing) = ([], []);
-        let answer = DryRun { dry_run: true, would_be_accepted: true, changes, failing };
-        return read::json(incoming, &answer);
+        return dry_run::verdict(incoming, None);
     }
-    let teardown = || {
-        let (id, principal) = (framework_id.clone(), incoming.principal.clone());
-        async move {
-            match app.handle.teardown(id, principal, incoming.source.clone()).await {
-                Ok(()) => Ok(Ok(())),
-                Err(SchedulerRefusal::Propose(failure)) => Err(Refusal::Propose(failure)),
-                Err(_) => Ok(Err(unknown())),
-            }
-        }
+    let administration = Administration {
+        principal: incoming.principal.clone(),
+        source: incoming.source.clone(),
+        key: options.key,
+        if_versions: BTreeMap::new(),
+        kind: CommandKind::RemoveFramework { framework_id, witness: None },
     };
-    execute::until_decided(app, incoming, teardown).await??;
+    execute::until_decided(app, incoming, || app.handle.administer(administration.clone())).await?;
     // No data, so no content type.
     Ok(Response::new(Body::empty()))
 }
 
 /// The framework, if the caller may remove it. Whoever may not see it learns that it is there:
 /// Mesos, too, looks for it before it asks for the permission.
-async fn permitted(app: &App, incoming: &Incoming, id: &str) -> Result<FrameworkId, Failure> {
+async fn permitted(
+    app: &App,
+    incoming: &Incoming,
+    id: &str,
+    options: &Options,
+) -> Result<FrameworkId, Failure> {
     let framework_id = FrameworkId::parse(id).map_err(|_| unknown())?;
     let view = app.view(incoming, Consistency::Linearizable).await?;
-    let framework = view.state.framework(&framework_id).ok_or_else(unknown)?;
+    // A call under a key may be the repeat of the one that removed it.
+    let removed = || {
+        options.key.as_ref()?;
+        view.state.completed_frameworks().find(|framework| framework.id == framework_id)
+    };
+    let framework = view.state.framework(&framework_id).or_else(removed).ok_or_else(unknown)?;
     let owner = framework.info.principal.as_ref().map(|owner| owner.as_str());
     let may =
         app.config.authorizer.may(incoming.principal.as_ref(), Action::TeardownFramework, owner);

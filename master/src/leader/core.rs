@@ -238,9 +238,6 @@ impl Core {
             Event::QuestionArrived { ask_id, question } => {
                 vec![self.question_arrived(state, (ask_id, question), now)]
             }
-            Event::TeardownArrived { ask_id, principal, source, framework_id } => {
-                self.teardown_arrived(ask_id, (principal, source), framework_id)
-            }
             Event::StreamEnded { stream_id } => self.stream_ended(&stream_id),
             Event::InboxDrained => self.inbox_drained(state),
             Event::LevelKnown { level } => self.raise_level(state, level),

@@ -272,17 +272,6 @@ pub enum Event {
         /// About which.
         question: Box<Question>,
     },
-    /// An operator removes a framework.
-    TeardownArrived {
-        /// Its ticket.
-        ask_id: AskId,
-        /// Who asks.
-        principal: Option<Principal>,
-        /// From where.
-        source: SourceAddr,
-        /// Which.
-        framework_id: FrameworkId,
-    },
     /// A scheduler's stream ended, or its queue ran over.
     StreamEnded {
         /// Its name.

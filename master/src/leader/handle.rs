@@ -47,19 +47,11 @@ pub(super) enum Inbox {
     Subscribe(Box<Subscribing>, oneshot::Sender<Subscribed>),
     Schedule(Box<SchedulerCall>, oneshot::Sender<Result<(), SchedulerRefusal>>),
     Explain(Box<Question>, oneshot::Sender<Findings>),
-    Teardown(Box<Teardown>, oneshot::Sender<Result<(), SchedulerRefusal>>),
     Offers(Vec<OfferId>, oneshot::Sender<Vec<Option<Offer>>>),
     AllOffers(oneshot::Sender<Vec<Offer>>),
     InverseAnswers(oneshot::Sender<Vec<InverseAnswer>>),
     Open(Box<Opening>),
     Spoke(SessionId, Box<AgentMessage>),
-}
-
-/// A framework that an operator ends.
-pub(super) struct Teardown {
-    pub(super) framework_id: FrameworkId,
-    pub(super) principal: Option<Principal>,
-    pub(super) source: SourceAddr,
 }
 
 /// A stream that an agent opened.
@@ -250,21 +242,6 @@ impl Handle {
     pub async fn schedule(&self, call: SchedulerCall) -> Result<(), SchedulerRefusal> {
         let ask = |reply| Inbox::Schedule(Box::new(call), reply);
         let answer = self.ask_leader(ask).await;
-        answer.unwrap_or_else(|failure| Err(SchedulerRefusal::Propose(failure)))
-    }
-
-    /// Removes a framework for an operator, who may; of one that is unknown nothing is left.
-    ///
-    /// # Errors
-    /// When this master does not lead, or there is no consensus.
-    pub async fn teardown(
-        &self,
-        framework_id: FrameworkId,
-        principal: Option<Principal>,
-        source: SourceAddr,
-    ) -> Result<(), SchedulerRefusal> {
-        let teardown = Box::new(Teardown { framework_id, principal, source });
-        let answer = self.ask_leader(|reply| Inbox::Teardown(teardown, reply)).await;
         answer.unwrap_or_else(|failure| Err(SchedulerRefusal::Propose(failure)))
     }
 

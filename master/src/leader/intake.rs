@@ -43,11 +43,6 @@ impl Leader {
                 let ask_id = self.waiting.question(reply);
                 events.push(Event::QuestionArrived { ask_id, question });
             }
-            Inbox::Teardown(teardown, reply) => {
-                let handle::Teardown { framework_id, principal, source } = *teardown;
-                let ask_id = self.waiting.ask(AskReply::Call(reply));
-                events.push(Event::TeardownArrived { ask_id, principal, source, framework_id });
-            }
             // Whoever asked and went is nobody's loss.
             Inbox::Offers(ids, reply) => drop(reply.send(self.core.find_offers(&ids))),
             Inbox::InverseAnswers(reply) => drop(reply.send(self.core.inverse_answers())),

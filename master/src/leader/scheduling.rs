@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use resources::id::{AgentId, FrameworkId, OperationId, Principal, TaskId, UpdateId};
+use resources::id::{AgentId, FrameworkId, OperationId, TaskId, UpdateId};
 use resources::message::Instruction;
 use resources::role::Role;
 use resources::task::ExecutorName;
@@ -24,7 +24,7 @@ use super::frameworks::Later;
 use super::request::ProposeFailure;
 use super::scheduler::{Ask, SchedulerCall, SchedulerRefusal};
 use crate::state::State;
-use crate::state::command::{CommandKind, Response, SourceAddr};
+use crate::state::command::{CommandKind, Response};
 use crate::state::frameworks::Framework;
 use crate::state::tasks::KillRequest;
 
@@ -142,22 +142,6 @@ impl Core {
                 Follow::Done(self.reconcile_operations(state, framework, operations, now))
             }
         }
-    }
-
-    /// The operators' way to end a framework. One that is unknown is gone already.
-    pub(super) fn teardown_arrived(
-        &mut self,
-        ask_id: AskId,
-        (principal, source): (Option<Principal>, SourceAddr),
-        framework_id: FrameworkId,
-    ) -> Vec<Action> {
-        if self.term().is_none() {
-            let refusal = SchedulerRefusal::Propose(ProposeFailure::NotLeader);
-            return vec![Action::AnswerAsk(ask_id, Err(refusal))];
-        }
-        let kind = Box::new(CommandKind::RemoveFramework { framework_id, witness: None });
-        let proposal = Proposal::Plain { principal, source: Some(source), kind };
-        vec![Action::Propose(Origin::Ask(ask_id), proposal)]
     }
 
     /// Rows 11 to 13 of spec §4.1.

@@ -3,7 +3,7 @@
 //! ```text
 //! subscribe A X NAME …                     as in the state scripts, behind `subscribe`
 //! ended X                                  the stream ends by itself
-//! teardown A F X · remove A F              by its scheduler, by an operator
+//! teardown A F X
 //! accept A F X OFFER,… [refuse=SECONDS] | STEP | STEP …    steps as in the state scripts
 //! decline A F X OFFER,… [refuse=SECONDS]
 //! leave A F X OFFER,… [refuse=SECONDS] · stay A F X OFFER,… [refuse=SECONDS]   to inverse offers
@@ -39,11 +39,6 @@ pub(super) fn event(text: &str, line: &Line<'_>) -> Option<Event> {
     // Tickets of other lines begin with other letters.
     let ask_id = AskId(line.words.get(1)?.strip_prefix('a')?.parse().ok()?);
     let source = SourceAddr("script".into());
-    if verb == "remove" {
-        let framework_id = FrameworkId::parse(line.words[2]).unwrap();
-        let principal = line.principal();
-        return Some(Event::TeardownArrived { ask_id, principal, source, framework_id });
-    }
     if verb == "subscribe" {
         let (framework_id, subscription) = subscription(text, line, 3);
         let subscribing = Box::new(Subscribing {
