@@ -1,13 +1,12 @@
 //! `holdfast auth`: what the caller may do, the access control lists of the cluster, and the hash
 //! that takes the place of a secret in a credential file.
 
-use std::time::Duration;
-
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::call::{Key, Mutating, query};
+use super::call::query;
 use super::client::Client;
+use super::mutation::{Mutation, show_dry_run};
 use super::output::{Output, print, print_data};
 use crate::exit::Failure;
 
@@ -57,6 +56,8 @@ pub(super) struct Acls {
     /// Also when the caller may not replace them any more
     #[arg(long, requires = "set")]
     force: bool,
+    #[command(flatten)]
+    mutation: Mutation,
 }
 
 /// Runs it.
@@ -67,7 +68,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::CanI(asked) => can_i(client, output, &asked).await,
-        Command::Acls(asked) => acls(client, output, &asked).await,
+        Command::Acls(asked) => acls(client, output, asked).await,
         Command::Hash => hash(),
     }
 }
@@ -100,7 +101,7 @@ fn question(asked: &CanI) -> String {
     query("/api/v1/acls/may", [("action", action)].into_iter().chain(given))
 }
 
-async fn acls(client: &mut Client, output: Output, asked: &Acls) -> Result<(), Failure> {
+async fn acls(client: &mut Client, output: Output, asked: Acls) -> Result<(), Failure> {
     let lists: Value = match &asked.set {
         None if !asked.reset => {
             return print_data(output, &client.get("/api/v1/acls").await?);
@@ -114,16 +115,12 @@ async fn acls(client: &mut Client, output: Output, asked: &Acls) -> Result<(), F
             serde_json::from_str(&text).map_err(|error| usage(&error))?
         }
     };
-    let query = if asked.force { "?force=true" } else { "" };
-    let call = Mutating {
-        path: format!("/api/v1/acls{query}"),
-        body: &lists,
-        wait: Duration::ZERO,
-        key: Key::None,
-        if_version: None,
-    };
-    client.execute(&call).await?;
-    print("the lists are in force\n")
+    let mutation = asked.mutation.forced(asked.force);
+    let accepted = client.execute(&mutation.call("/api/v1/acls", &lists)).await?;
+    match mutation.is_dry_run() {
+        true => show_dry_run(&accepted.body.unwrap_or_default(), output),
+        false => print("the lists are in force\n"),
+    }
 }
 
 /// The secret comes by standard input, so that no list of processes shows it.

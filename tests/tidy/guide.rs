@@ -197,7 +197,16 @@ fn commands_and_flags_of_the_contract_exist() {
         promised.extend(verbs.map(|verb| (format!("{noun} {verb}"), "--help")));
         promised.push((noun.to_owned(), flags_in(rest).pop().unwrap_or("--help")));
     }
-    for destructive in ["volume destroy", "agent gone", "purge role"] {
+    for destructive in [
+        "volume destroy",
+        "agent drain",
+        "agent gone",
+        "agent reconcile",
+        "framework teardown",
+        "purge role",
+        "server remove",
+        "server replace",
+    ] {
         promised.extend(flags_in(of_mutating).into_iter().map(|it| (destructive.to_owned(), it)));
     }
     assert!(promised.len() > 100, "the contract is not as this test reads it: {promised:?}");

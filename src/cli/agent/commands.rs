@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{find, id, standings};
-use crate::cli::call::{Key, Mutating};
+use crate::cli::call::Mutating;
 use crate::cli::client::Client;
-use crate::cli::mutation::{confirm, duration, key, show_dry_run};
+use crate::cli::mutation::{Mutation, confirm, duration, show_dry_run};
 use crate::cli::output::{Output, print, print_data, text};
 use crate::cli::resource;
 use crate::exit::Failure;
@@ -24,13 +24,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(in crate::cli) struct Change {
     /// Id of the agent, the end of it, or its host name
     agent: String,
-    /// Say what would become of it, and do nothing
-    #[arg(long)]
-    dry_run: bool,
-    /// Name of this call: the same command with the same key is done once, and tells its outcome
-    /// again [default: made for this call]
-    #[arg(long, value_name = "TEXT", value_parser = key)]
-    key: Option<String>,
+    #[command(flatten)]
+    mutation: Mutation,
 }
 
 /// Flags of `agent gone`.
@@ -45,6 +40,8 @@ pub(in crate::cli) struct Gone {
 
 /// Flags of `agent drain`.
 #[derive(Debug, Args)]
+#[command(mut_arg("wait", |wait| wait.help("Wait until nothing is left on it")))]
+#[command(mut_arg("timeout", |timeout| timeout.default_value("10mins")))]
 pub(in crate::cli) struct Drain {
     #[command(flatten)]
     change: Change,
@@ -57,12 +54,6 @@ pub(in crate::cli) struct Drain {
     /// Do not ask
     #[arg(long)]
     yes: bool,
-    /// Wait until nothing is left on it
-    #[arg(long)]
-    wait: bool,
-    /// How long to wait
-    #[arg(long, value_name = "DURATION", default_value = "10mins", value_parser = duration)]
-    timeout: Duration,
 }
 
 pub(super) async fn gone(
@@ -71,7 +62,7 @@ pub(super) async fn gone(
     command: Gone,
 ) -> Result<(), Failure> {
     let agent = named(client, &command.change.agent).await?;
-    if !(command.yes || command.change.dry_run) {
+    if !(command.yes || command.change.mutation.is_dry_run()) {
         confirm(&format!("Give up agent {} for ever, {}?", text(&agent["id"]), loss(&agent)?))?;
     }
     command
@@ -106,7 +97,7 @@ pub(super) async fn drain(
     command: Drain,
 ) -> Result<(), Failure> {
     let agent = named(client, &command.change.agent).await?;
-    if !(command.yes || command.change.dry_run) {
+    if !(command.yes || command.change.mutation.is_dry_run()) {
         let (id, tasks) = (text(&agent["id"]), &agent["tasks"]);
         confirm(&match command.mark_gone {
             true => format!("Drain agent {id} and give it up for ever, {}?", loss(&agent)?),
@@ -119,12 +110,13 @@ pub(super) async fn drain(
         let (seconds, nanos) = (grace.as_secs(), grace.subsec_nanos());
         body["max_grace_period"] = json!({"seconds": seconds, "nanos": nanos});
     }
-    let is_waiting = command.wait && !command.change.dry_run;
-    let shown = if is_waiting { None } else { Some(output) };
+    let mutation = &command.change.mutation;
+    let patience = mutation.patience().filter(|_| !mutation.is_dry_run());
+    let shown = patience.is_none().then_some(output);
     command.change.execute(client, shown, &agent, ("DRAIN_AGENT", body, "draining")).await?;
-    if is_waiting {
+    if let Some(patience) = patience {
         let id = id(&agent)?;
-        let state = drained(client, id, command.timeout).await?;
+        let state = drained(client, id, patience).await?;
         return show(output, id, state);
     }
     Ok(())
@@ -145,21 +137,13 @@ impl Change {
         agent: &Value,
         (kind, body, state): (&str, Value, &str),
     ) -> Result<(), Failure> {
-        let call = Mutating {
-            path: format!("/api/v1{}", if self.dry_run { "?dry_run=true" } else { "" }),
-            body: &json!({"type": kind, kind.to_lowercase(): body}),
-            wait: Duration::ZERO,
-            key: match &self.key {
-                Some(key) => Key::Given(key.clone()),
-                None if self.dry_run => Key::None,
-                None => Key::Made(format!("cli-{:032x}", rand::random::<u128>())),
-            },
-            if_version: None,
-        };
+        let body = json!({"type": kind, kind.to_lowercase(): body});
+        // The answer never waits for the agent.
+        let call = Mutating { wait: Duration::ZERO, ..self.mutation.call("/api/v1", &body) };
         let accepted = client.execute(&call).await?;
         match output {
             None => Ok(()),
-            Some(output) if self.dry_run => {
+            Some(output) if self.mutation.is_dry_run() => {
                 let answer = accepted.body.unwrap_or_default();
                 let tasks = answer["tasks"].as_u64().unwrap_or_default();
                 if tasks > 0 && !output.is_data() {

@@ -8,10 +8,13 @@ use serde_json::{Value, json};
 
 use super::super::call::{Key, Mutating};
 use super::super::client::Client;
-use super::super::mutation::confirm;
+use super::super::mutation::{Mutation, confirm};
 use super::super::output::{Output, print, print_data};
 use super::super::{refusal, resource};
 use crate::exit::{DETAIL, Failure};
+
+/// How often an agent that is waited for is looked at.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Settle how an agent's disk differs from what the masters know. Nothing on the disk is removed
 #[derive(Debug, Args)]
@@ -30,9 +33,8 @@ pub(in crate::cli) struct Reconcile {
     /// Make an object again that the agent does not hold; a volume is empty then
     #[arg(long, value_name = "OBJECT")]
     recreate: Vec<String>,
-    /// Show what would come of it, and do nothing
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    mutation: Mutation,
     /// Do not ask
     #[arg(long)]
     yes: bool,
@@ -51,7 +53,8 @@ impl Reconcile {
         output: Output,
         id: &str,
     ) -> Result<(), Failure> {
-        let agent = client.get(&format!("/api/v1/agents/{id}")).await?;
+        let path = format!("/api/v1/agents/{id}");
+        let agent = client.get(&path).await?;
         let discrepancy = &agent["discrepancy"];
         let names = [&self.adopt, &self.forget, &self.recreate];
         if !self.accept && names.iter().all(|names| names.is_empty()) {
@@ -65,19 +68,20 @@ impl Reconcile {
             "recreate": self.recreate,
         });
         let gives_up = discrepancy["missing"].as_array().is_some_and(|missing| !missing.is_empty());
-        if gives_up && !(self.yes || self.dry_run) {
+        if gives_up && !(self.yes || self.mutation.is_dry_run()) {
             print(&text(discrepancy)?)?;
             confirm("The masters give up what the agent does not hold. Go on?")?;
         }
-        let query = if self.dry_run { "?dry_run=true" } else { "" };
-        let call = Mutating {
-            path: format!("/api/v1/agents/{id}/reconcile{query}"),
-            body: &body,
-            wait: Duration::ZERO,
-            key: Key::None,
-            if_version: None,
-        };
+        // It names the difference that it settles, so a repeat is refused with or without a key.
+        let call =
+            Mutating { key: Key::None, ..self.mutation.call(&format!("{path}/reconcile"), &body) };
         let answer = client.execute(&call).await?.body.unwrap_or_default();
+        if let Some(patience) = self.mutation.patience().filter(|_| !self.mutation.is_dry_run()) {
+            let settled = tokio::time::timeout(patience, settled(client, &path)).await;
+            let late =
+                format!("committed, but agent {id} has not done all of it after {patience:?}");
+            settled.map_err(|_| Failure::Unknown(late))??;
+        }
         self.shown(&answer, output)
     }
 
@@ -99,12 +103,20 @@ impl Reconcile {
         if output.is_data() {
             return Ok(());
         }
-        print(match (self.dry_run, answer["is_cut"] == true) {
+        print(match (self.mutation.is_dry_run(), answer["is_cut"] == true) {
             (true, _) => "nothing was done: the call would be accepted\n",
             (false, true) => "done; more differs than one call names: look at the agent again\n",
             (false, false) => "done: the agent goes on with what it holds\n",
         })
     }
+}
+
+/// Waits until the agent at `path` has carried out every order.
+async fn settled(client: &mut Client, path: &str) -> Result<(), Failure> {
+    while client.get(path).await?["pending"].as_u64().is_some_and(|orders| orders > 0) {
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
 }
 
 /// What differs, for people.
