@@ -36,15 +36,14 @@ impl Ground {
         failures: Failures,
     ) -> anyhow::Result<Round> {
         let begin = Instant::now();
-        let address = self.leader_address().await?;
         let mut groups = Vec::new();
         for agent in 0..self.workload.agents.len() {
-            groups.push(self.in_step(agent, &address).await?);
+            groups.push(self.in_step(agent).await?);
         }
         let mut round = Round { healed_ms: begin.elapsed().as_millis(), ..Round::default() };
         let statuses = match self.is_crowded {
-            true => self.own_statuses(&address).await?,
-            false => self.statuses(&address).await?,
+            true => self.own_statuses().await?,
+            false => self.statuses().await?,
         };
         let changed = verdict::unchanged(&self.finals, &statuses);
         self.record.checked(Invariant::OneFinalStatus, self.finals.len(), &changed);
@@ -61,17 +60,17 @@ impl Ground {
             round.violations.extend(resolved.violations);
         }
         round.volumes = self.slots.iter().filter_map(Slot::volume).count();
-        round.violations.extend(self.check(&address, &groups).await?);
+        round.violations.extend(self.check(&groups).await?);
         Ok(round)
     }
 
     /// Waits until the agent is registered under its id and has done all that the leader has for
     /// it; gives what both hold.
-    async fn in_step(&self, agent: usize, address: &str) -> anyhow::Result<Groups> {
+    async fn in_step(&self, agent: usize) -> anyhow::Result<Groups> {
         let entry = &self.cluster.layout().agents[agent];
         let client = &self.workload.client;
         let what = format!("{} is in order", entry.name);
-        wait::until(&what, DEADLINE, async || {
+        self.of_leader(&what, DEADLINE, async |address| {
             let known = self.known_as(agent, address).await?;
             let (status, pending) = (&known["status"], &known["pending"]);
             if known["connected"] != true || status != "REGISTERED" || pending != 0 {
@@ -118,18 +117,32 @@ impl Ground {
         deadline: Duration,
         is_so: impl Fn(&Value) -> bool,
     ) -> anyhow::Result<Value> {
-        wait::until(what, deadline, async || {
-            let address = self.leader_address().await.map_err(|error| format!("{error:#}"))?;
-            let known = self.known_as(agent, &address).await?;
+        self.of_leader(what, deadline, async |address| {
+            let known = self.known_as(agent, address).await?;
             if is_so(&known) { Ok(known) } else { Err(format!("it is {}", known["status"])) }
         })
         .await
     }
 
+    /// Asks whoever leads until the answer will do. The leader is looked for each time: one whose
+    /// disk is full hands over when it finds that out, which may be after the drill has gone on.
+    async fn of_leader<T>(
+        &self,
+        what: &str,
+        deadline: Duration,
+        ask: impl AsyncFn(&str) -> Result<T, String>,
+    ) -> anyhow::Result<T> {
+        wait::until(what, deadline, async || {
+            ask(&self.leader_address().await.map_err(|error| format!("{error:#}"))?).await
+        })
+        .await
+    }
+
     /// Every operation that the leader lists, with its state.
-    async fn statuses(&self, address: &str) -> anyhow::Result<Statuses> {
-        let listed = self.workload.client.get(address, "/api/v1/operations").await;
-        let listed = listed.map_err(|error| anyhow::anyhow!("{error}"))?;
+    async fn statuses(&self) -> anyhow::Result<Statuses> {
+        let ask =
+            async |address: &str| self.workload.client.get(address, "/api/v1/operations").await;
+        let listed = self.of_leader("the operations are listed", DEADLINE, ask).await?;
         let mut statuses = Statuses::new();
         for entry in listed.as_array().context("a list of operations")? {
             let id = entry["operation_id"].as_str().context("an operation without id")?;
@@ -140,7 +153,8 @@ impl Ground {
     }
 
     /// The operations that are asked about, and some of those that ended before, one by one.
-    async fn own_statuses(&mut self, address: &str) -> anyhow::Result<Statuses> {
+    async fn own_statuses(&mut self) -> anyhow::Result<Statuses> {
+        let address = self.leader_address().await?;
         let asked = self.slots.iter().flat_map(|slot| &slot.asked);
         let asked = asked.filter_map(|asked| asked.operation_id.clone());
         let earlier = self.finals.keys().cloned().choose_multiple(&mut self.rng, EARLIER_MAX);
@@ -148,7 +162,7 @@ impl Ground {
         for id in asked.chain(earlier) {
             let path = format!("/api/v1/operations/{id}");
             // One that ended long ago is not on record any more.
-            let Ok(found) = self.workload.client.get(address, &path).await else { continue };
+            let Ok(found) = self.workload.client.get(&address, &path).await else { continue };
             let state = found["state"].as_str().context("an operation without state")?;
             statuses.insert(id, vec![state.to_owned()]);
         }
@@ -166,11 +180,15 @@ impl Ground {
     }
 
     /// Every running master, every agent and every disk against the slots.
-    async fn check(&self, leader: &str, groups: &[Groups]) -> anyhow::Result<Vec<String>> {
+    async fn check(&self, groups: &[Groups]) -> anyhow::Result<Vec<String>> {
         let client = &self.workload.client;
         self.all_masters_agree().await?;
         let mut violations = Vec::new();
-        let on_record = observe::master(client, &self.cluster, leader, &self.run).await?;
+        let ask = async |leader: &str| {
+            let held = observe::master(client, &self.cluster, leader, &self.run).await;
+            held.map_err(|error| format!("{error:#}"))
+        };
+        let on_record = self.of_leader("the leader says what it has", DEADLINE, ask).await?;
         for (agent, entry) in self.cluster.layout().agents.iter().enumerate() {
             let slots = self.slots.iter().filter(|slot| slot.agent == agent).count();
             for (invariant, wrong) in [
