@@ -23,6 +23,10 @@ const REGISTRATIONS: &str = "master_agent_registrations_total";
 /// connections that begin while others end.
 const FILES_APART: u64 = 5;
 
+/// Agents on one connection, where each cannot have its own. While they look for the leader they
+/// hold one to each master, so that as many as the system allows would be too many.
+const SHARING: u32 = 100;
+
 /// How long any state may take to come about.
 const DEADLINE: Duration = Duration::from_secs(600);
 
@@ -53,7 +57,7 @@ struct Flags {
     /// Tasks on each agent
     #[arg(long, value_name = "N", default_value = "10")]
     tasks: u32,
-    /// Connections that the agents share, one each by default; fewer than agents where the
+    /// Connections that the agents share, one each by default; one for a hundred where the
     /// system allows too few open files
     #[arg(long, value_name = "N")]
     connections: Option<u32>,
@@ -319,7 +323,8 @@ fn resident(process: &str) -> Result<u64, String> {
 fn connections(flags: &Flags) -> Result<usize, String> {
     let limit = files::raise_limit();
     let possible = u32::try_from(limit - limit / FILES_APART).unwrap_or(u32::MAX);
-    let wanted = flags.connections.unwrap_or(flags.count.min(possible));
+    let usual = if flags.count <= possible { flags.count } else { flags.count.div_ceil(SHARING) };
+    let wanted = flags.connections.unwrap_or(usual);
     if wanted == 0 || wanted > possible {
         return Err(format!(
             "{wanted} connections: of {limit} open files, {possible} are possible"
