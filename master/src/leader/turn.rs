@@ -26,12 +26,17 @@ impl Leader {
             let begun = Instant::now();
             let now = self.proposer.now();
             let core = &mut self.core;
-            let (actions, fence) = self.node.read(|replica| {
-                let state = replica.state();
+            let has_tick = events.iter().any(|event| matches!(event, Event::Ticked { .. }));
+            let mut decide = |state: &State| {
                 let is_over = || begun.elapsed() >= SLICE_TIME_MAX;
                 let actions = slice(&mut events, is_over, |event| core.step(state, event, now));
                 (actions, fence(state, core.term()))
-            });
+            };
+            // A tick cannot be cut, and may offer every agent there is: it works on an image.
+            let (actions, fence) = match has_tick {
+                true => decide(&self.node.read(|replica| replica.state().clone())),
+                false => self.node.read(|replica| decide(replica.state())),
+            };
             for action in actions {
                 events.extend(self.carry_out(action, fence.as_ref()));
             }
