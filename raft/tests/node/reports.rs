@@ -1,5 +1,5 @@
 //! Field reports about members, snapshots and leaders on real sockets: F08, L01, L03, L06, L08,
-//! L11 and L24.
+//! L11, L18 and L24.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex as Gate, PoisonError};
@@ -14,7 +14,7 @@ use resources::time::Timestamp;
 
 use crate::harness::{Cluster, config, eventually, free_address, within_patience};
 use crate::membership::{add, leader, other_than, promoted, roles, voters, write};
-use crate::support::register::{Register, put};
+use crate::support::register::{Register, padded, put};
 
 fn snapshots_every(snapshot_entries: u64) -> Limits {
     Limits { snapshot_entries, kept_entries: 5, ..Limits::default() }
@@ -236,6 +236,28 @@ async fn l08_logs_are_bounded_after_every_burst() {
         .await;
     }
     cluster.converge().await;
+}
+
+/// L18: a database that is opened after a kill, again and again, uses its room again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn l18_files_do_not_grow_from_kill_to_kill() {
+    const ENTRY_BYTES: usize = 100_000;
+    let mut cluster = Cluster::start(1, snapshots_every(20)).await;
+    let (dir, mut written) = (cluster.config(1).work_dir, 0);
+    for cycle in 0..10 {
+        for key in 0..100 {
+            let (node, _) = cluster.leader().await;
+            node.propose(padded(key, cycle, ENTRY_BYTES)).await.unwrap();
+            written += ENTRY_BYTES as u64;
+        }
+        cluster.kill(1);
+        cluster.start_node(1).await;
+    }
+    let size = |name| std::fs::metadata(dir.join(name)).unwrap().len();
+    let kept = size("raft-log.redb") + size("raft-snapshot.redb");
+    assert!(kept < written / 2, "{kept} bytes are kept of {written}");
+    let (node, _) = cluster.leader().await;
+    assert_eq!(node.read(|register| register.get(99)).map(|(value, _)| value), Some(9));
 }
 
 /// How far the snapshot of [`Slow`] is.
