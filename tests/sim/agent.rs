@@ -175,7 +175,8 @@ impl Directories for Rooms {
 
     fn make(&self, volume: &Resource) -> Result<u64, String> {
         let mut state = self.state.lock();
-        if self.is_short && state.random.random_bool(0.2) {
+        let needs_room = !state.there.contains_key(&volume_name(volume));
+        if self.is_short && state.random.random_bool(0.2) && needs_room {
             self.notes.lock().failures += 1;
             return Err("no space left on device".to_owned());
         }
@@ -191,8 +192,9 @@ impl Directories for Rooms {
         let (name, mut state) = (volume_name(volume), self.state.lock());
         if number.is_some() && state.there.get(&name).copied() == number {
             state.there.remove(&name);
-            let removal = Removal { agent: self.id, volume: name };
-            self.notes.lock().removals.push(removal);
+            let mut notes = self.notes.lock();
+            let after = notes.last_ended(self.id);
+            notes.removals.push(Removal { agent: self.id, volume: name, after });
         }
         Ok(())
     }

@@ -17,6 +17,8 @@ pub(crate) struct Removal {
     pub(crate) agent: u64,
     /// Role and id.
     pub(crate) volume: String,
+    /// The last order that had ended there by then: it names the batch in hand.
+    pub(crate) after: Seq,
 }
 
 /// One agent's disk, as far as it was told.

@@ -67,7 +67,9 @@ impl Operator {
 
     /// Works until it is over, and hands its plots in.
     pub(crate) async fn run(mut self) -> turmoil::Result {
-        while self.agents.len() < self.agents_wanted() {
+        while self.agents.len() < self.agents_wanted()
+            && !self.shared.is_over.load(Ordering::Relaxed)
+        {
             self.pause().await;
             self.look_for_agents().await;
         }

@@ -130,12 +130,14 @@ fn volumes_have_their_directories(rest: &Rest<'_>) -> Result<(), Broken> {
 }
 
 /// No volume directory is removed without a committed DESTROY, one for each (architecture §3).
+/// A batch counts once: one that is cut short runs again, and what it makes and destroys, which
+/// nobody has heard of, comes and goes again.
 fn directories_went_by_order(rest: &Rest<'_>) -> Result<(), Broken> {
-    let mut removals: BTreeMap<(u64, &str), usize> = BTreeMap::new();
+    let mut removals: BTreeMap<(u64, &str), BTreeSet<_>> = BTreeMap::new();
     for removal in &rest.notes.removals {
-        *removals.entry((removal.agent, &removal.volume)).or_default() += 1;
+        removals.entry((removal.agent, &removal.volume)).or_default().insert(removal.after);
     }
-    for ((machine, volume), count) in removals {
+    for ((machine, volume), batches) in removals {
         let held = &rest.disks[&machine].0;
         let agent = rest.state.agent_of(&held.checkpoint_id).map(|agent| &agent.id);
         let ordered = rest.state.operations().filter(|record| match &record.operation {
@@ -145,7 +147,7 @@ fn directories_went_by_order(rest: &Rest<'_>) -> Result<(), Broken> {
             }
             _ => false,
         });
-        let ordered = ordered.count();
+        let (ordered, count) = (ordered.count(), batches.len());
         if ordered < count {
             return Err(format!("{volume} went {count} times from a{machine}, ordered {ordered}"));
         }

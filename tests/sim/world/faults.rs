@@ -171,8 +171,11 @@ impl World {
             let latency_max = Duration::from_millis(*LATENCY_MS.end());
             self.delay(&master::name(*id), &self.peers(*id), latency_max);
         }
-        self.black_out();
-        self.recover(Duration::MAX);
+        // Twice: power that failed while a machine was down is noticed when it is up.
+        for _ in 0..2 {
+            self.black_out();
+            self.recover(Duration::MAX);
+        }
         self.note("clear");
     }
 }
