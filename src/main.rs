@@ -5,11 +5,11 @@
 use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
-use rustix::thread::disable_transparent_huge_pages;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::exit::Failure;
 use crate::flags::{Origins, Process};
+use crate::pages::Pages;
 
 mod bench;
 mod cli;
@@ -18,13 +18,12 @@ mod drill;
 mod exit;
 mod files;
 mod flags;
+mod pages;
 mod progress;
 mod telemetry;
 
 /// Most of what a master allocates lives for one call and is freed on another thread than the
-/// one that made it. It lies in large pages, where the system gives them on request: with them a
-/// call costs a master a fifth less, and the system ends the connections of one that is killed,
-/// which others wait for, in a few milliseconds and not after fifty.
+/// one that made it.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
@@ -51,18 +50,12 @@ const SUPERVISE: &str = "supervise";
 
 fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == SUPERVISE) {
-        use_small_pages(false);
+        // Tasks are not to inherit the agent's choice.
+        Pages::Large.take();
         return agent::supervise();
     }
     telemetry::abort_on_panic();
     exit::code(run())
-}
-
-/// An agent is small, and would only be larger with large pages. What it starts inherits that, so
-/// that what stands between it and its tasks takes it back.
-fn use_small_pages(is_small: bool) {
-    // An old kernel knows no such wish; then the agent takes more memory.
-    let _is_known = disable_transparent_huge_pages(is_small);
 }
 
 fn run() -> Result<(), Failure> {
@@ -93,6 +86,7 @@ fn run() -> Result<(), Failure> {
 }
 
 fn master(argv: &[String]) -> Result<(), Failure> {
+    pages::begin_small();
     let (flags, origins) = MASTER.parse::<master::config::Flags>(argv)?;
     let config = flags.into_config().map_err(|error| usage("master", &origins, error))?;
     let filter = telemetry::start(&telemetry::server_default())?;
@@ -103,13 +97,14 @@ fn master(argv: &[String]) -> Result<(), Failure> {
     let verbosity = config.verbosity.clone();
     let runtime = runtime(&mut Builder::new_multi_thread())?;
     runtime.spawn(verbosity.follow(move |level| filter.raise(level)));
+    runtime.spawn(pages::follow_growth());
     runtime
         .block_on(master::run(config))
         .map_err(|error| Failure::Refused(format!("master: {}", exit::chain(error))))
 }
 
 fn agent(argv: &[String]) -> Result<(), Failure> {
-    use_small_pages(true);
+    pages::begin_small();
     let (flags, origins) = AGENT.parse::<agent::config::Flags>(argv)?;
     let config = flags.into_config().map_err(|error| usage("agent", &origins, error))?;
     let filter = telemetry::start(&telemetry::server_default())?;

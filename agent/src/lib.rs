@@ -32,6 +32,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -159,7 +160,14 @@ impl From<checkpoint::OpenError> for RunError {
 /// # Errors
 /// When the agent cannot start or may not go on. A storage failure while it runs aborts the
 /// process instead.
-pub async fn run(config: Config) -> Result<(), RunError> {
+#[inline(never)]
+pub fn run(config: Config) -> BoxFuture<'static, Result<(), RunError>> {
+    // A future is compiled where it is polled, with all that it spawns. In a box it is compiled
+    // here, beside the code that it uses, of which the caller would get a second copy.
+    Box::pin(live(config))
+}
+
+async fn live(config: Config) -> Result<(), RunError> {
     for flag in &config.not_in_force {
         info!("--{flag} is not in force yet");
     }

@@ -38,6 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use edge::auth;
+use futures::future::BoxFuture;
 use raft::env::TlsNetwork;
 use raft::{Leadership, Node, StartError};
 use thiserror::Error;
@@ -93,7 +94,14 @@ pub enum RunError {
 ///
 /// # Errors
 /// When the master cannot start. A storage failure while it runs aborts the process instead.
-pub async fn run(mut config: Config) -> Result<(), RunError> {
+#[inline(never)]
+pub fn run(config: Config) -> BoxFuture<'static, Result<(), RunError>> {
+    // A future is compiled where it is polled, with all that it spawns. In a box it is compiled
+    // here, beside the code that it uses, of which the caller would get a second copy.
+    Box::pin(live(config))
+}
+
+async fn live(mut config: Config) -> Result<(), RunError> {
     for flag in &config.dormant {
         tracing::info!("--{} is not in force yet", flag.replace('_', "-"));
     }

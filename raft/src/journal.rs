@@ -34,6 +34,8 @@ pub(crate) const SEGMENTS: usize = 2;
 const MARK_VERSION: u32 = 1;
 /// Zeros that are written at once when a segment is made.
 const ZEROS: usize = 1 << 20;
+/// Bytes of a segment that are read at a time.
+const READ_BYTES: usize = 64 << 10;
 
 /// How far the database has followed, as it says itself: its row is written in the transaction
 /// that it describes.
@@ -194,8 +196,15 @@ impl Segment {
     fn read(&self) -> Result<Bytes, StartError> {
         let io = |source| StartError::Io { path: self.path.clone(), source };
         let length = usize::try_from(self.len).map_err(|error| io(io::Error::other(error)))?;
-        let mut image = vec![0; length];
-        self.file.read(0, &mut image).map_err(io)?;
+        // Zeros that are never written to take no memory, and a young segment has little else.
+        let (mut image, mut buffer) = (vec![0; length], vec![0; READ_BYTES.min(length)]);
+        for (offset, piece) in (0..).step_by(READ_BYTES).zip(image.chunks_mut(READ_BYTES)) {
+            let read = &mut buffer[..piece.len()];
+            self.file.read(offset, read).map_err(io)?;
+            if read != piece {
+                piece.copy_from_slice(read);
+            }
+        }
         Ok(image.into())
     }
 }

@@ -14,7 +14,7 @@ use super::load::{self, Storm, Tasks};
 use super::swarm::Swarm;
 use crate::exit::Failure;
 use crate::flags::Process;
-use crate::{cli, files};
+use crate::{cli, files, pages};
 
 /// How often agents have registered, by kind.
 const REGISTRATIONS: &str = "master_agent_registrations_total";
@@ -274,13 +274,13 @@ impl Bench {
 
     /// What a master holds in memory, in KiB.
     fn resident(&self, master: usize) -> Result<u64, String> {
-        resident(&self.cluster.pid(Member::Master(master)).to_string())
+        pages::kibibytes(&self.cluster.pid(Member::Master(master)).to_string(), "VmRSS")
     }
 
     /// What this process holds for each agent.
     fn emulator_bytes(&self) -> Result<u64, String> {
         let count = u64::try_from(self.count.max(1)).unwrap_or(u64::MAX);
-        Ok(resident("self")? * 1024 / count)
+        Ok(pages::kibibytes("self", "VmRSS")? * 1024 / count)
     }
 
     /// Processor time that a master has used.
@@ -307,15 +307,6 @@ impl Bench {
         *before = now;
         say(&format!("leader: {now} KiB resident, {each} B more per {noun}"))
     }
-}
-
-/// What a process holds in memory, in KiB.
-fn resident(process: &str) -> Result<u64, String> {
-    let path = format!("/proc/{process}/status");
-    let text = std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let number = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
-    number.ok_or_else(|| format!("{path} names no VmRSS"))
 }
 
 /// As many connections as agents, or as this process and the masters may hold: they run under

@@ -93,6 +93,15 @@ impl Dev {
 
     /// The same with further flags of `holdfast dev`.
     pub(crate) fn start_with(masters: u16, agents: u16, further: &[&str]) -> Self {
+        Self::start_under(&[], (masters, agents), further)
+    }
+
+    /// The same with more in the environment of all its processes.
+    pub(crate) fn start_under(
+        environment: &[(&str, &str)],
+        (masters, agents): (u16, u16),
+        further: &[&str],
+    ) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let port = free_port();
         let dir = folder.path().join("cluster");
@@ -113,7 +122,8 @@ impl Dev {
         // it only where a test asks for that.
         let says = further.iter().any(|flag| flag.contains("audit-trail-mb"));
         let quiet: &[&str] = if says { &[] } else { &["--master-flag=audit-trail-mb=0"] };
-        let output = holdfast(&[&own[..], quiet, further].concat());
+        let mut dev = command(&[&own[..], quiet, further].concat());
+        let output = dev.envs(environment.iter().copied()).output().unwrap();
         let cluster = Cluster::open(&dir);
         if !output.status.success() {
             panic!("dev: {}{}", errors(&output), cluster.map(|c| logs(&c)).unwrap_or_default());

@@ -241,10 +241,26 @@ fn open_files(pid: u32) -> usize {
     std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count()
 }
 
+async fn make_events(dev: &Dev, leader: &str) {
+    let agent = dev.agent_id(0).await;
+    let mut labelled = reserved_for("r", "cpus", 0.01);
+    // Long events fill the connections sooner.
+    labelled["reservations"][0]["labels"] =
+        json!({"labels": [{"key": "k", "value": "x".repeat(1000)}]});
+    for place in 0..OPERATIONS {
+        let kind = if place % 2 == 0 { "RESERVE_RESOURCES" } else { "UNRESERVE_RESOURCES" };
+        let call = crate::harness::operator_call(&agent, kind, std::slice::from_ref(&labelled));
+        let outcome = dev.client.call(leader, &call).await;
+        assert_eq!(outcome, chaos::client::Outcome::Accepted);
+    }
+}
+
 /// H05: who does not read is cut off, costs no memory, and holds nobody up.
 #[tokio::test(flavor = "multi_thread")]
 async fn h05_deaf_subscribers_are_cut_off_and_cost_nothing() {
-    let dev = Dev::start_with(1, 1, &["--agent-resources", "cpus:100;mem:1024"]);
+    // Large pages come when the system sees fit, by tens of megabytes.
+    let small_pages = [("MIMALLOC_ALLOW_THP", "0")];
+    let dev = Dev::start_under(&small_pages, (1, 1), &["--agent-resources", "cpus:100;mem:1024"]);
     let (leader, pid) = (dev.leader_address().await, dev.cluster.pid(Member::Master(0)));
     let call = r#"{"type":"SUBSCRIBE"}"#;
     let head = format!(
@@ -252,6 +268,8 @@ async fn h05_deaf_subscribers_are_cut_off_and_cost_nothing() {
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{call}",
         call.len()
     );
+    // What the first calls take is no cost of subscribers.
+    make_events(&dev, &leader).await;
     let (files, resident) = (open_files(pid), resident_kb(pid));
     let deaf: Vec<TcpStream> = (0..DEAF)
         .map(|_| {
@@ -265,17 +283,7 @@ async fn h05_deaf_subscribers_are_cut_off_and_cost_nothing() {
         })
         .collect();
     assert!(open_files(pid) >= files + DEAF);
-    let agent = dev.agent_id(0).await;
-    let mut labelled = reserved_for("r", "cpus", 0.01);
-    // Long events fill the connections sooner.
-    labelled["reservations"][0]["labels"] =
-        json!({"labels": [{"key": "k", "value": "x".repeat(1000)}]});
-    for place in 0..OPERATIONS {
-        let kind = if place % 2 == 0 { "RESERVE_RESOURCES" } else { "UNRESERVE_RESOURCES" };
-        let call = crate::harness::operator_call(&agent, kind, std::slice::from_ref(&labelled));
-        let outcome = dev.client.call(&leader, &call).await;
-        assert_eq!(outcome, chaos::client::Outcome::Accepted);
-    }
+    make_events(&dev, &leader).await;
     let grown = resident_kb(pid).saturating_sub(resident);
     assert!(grown < GROWTH_MAX_KB, "{grown} kB for {DEAF} subscribers that do not read");
     wait::until("their connections are closed", DEADLINE, async || {
