@@ -52,6 +52,7 @@ impl Master {
     pub async fn start_in(config: Config, world: World) -> Result<Self, StartError> {
         let node = start_node(&config, world.clone()).await?;
         let handle = Leader::start(node.clone(), leader_config(&config, world.wall));
+        tokio::spawn(handle.clone().steward());
         Ok(Self { node, service: service(&handle, &Arc::new(config)) })
     }
 

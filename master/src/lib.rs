@@ -127,6 +127,7 @@ async fn live(mut config: Config) -> Result<(), RunError> {
     }
     policy::adopt(&config.authorizer, handle.acls().borrow().as_ref());
     upkeep.spawn(policy::follow(handle.clone(), config.authorizer.clone()));
+    upkeep.spawn(handle.clone().steward());
     let service = service(&handle, &config);
     if config.audit_bytes > 0 {
         upkeep.spawn(service.tell_of_refusals());

@@ -18,6 +18,8 @@ pub struct Replica {
     history: History,
     /// The access control lists, for those who follow them.
     acls: watch::Sender<Option<Text>>,
+    /// Rung when a change of the members is accepted or ends.
+    member_news: watch::Sender<()>,
 }
 
 impl Replica {
@@ -37,6 +39,11 @@ impl Replica {
     #[must_use]
     pub fn acls(&self) -> watch::Receiver<Option<Text>> {
         self.acls.subscribe()
+    }
+
+    /// Changes when a change of the members is accepted or ends; closes like [`Self::acls`].
+    pub fn member_news(&self) -> watch::Receiver<()> {
+        self.member_news.subscribe()
     }
 
     /// The same state for a cluster that begins anew, from a backup or from one survivor.
@@ -65,6 +72,9 @@ impl Machine for Replica {
         let outcomes = outcomes.collect();
         if batch.commands.iter().any(|command| sets_acls(&command.kind)) {
             self.acls.send_replace(self.state.acls().cloned());
+        }
+        if batch.commands.iter().any(|command| is_about_members(&command.kind)) {
+            self.member_news.send_replace(());
         }
         outcomes
     }
@@ -97,10 +107,14 @@ impl Machine for Replica {
     fn thaw(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
         let state = codec::thaw(chunks.map(|chunk| chunk.0)).map_err(CorruptSnapshot::new)?;
         let acls = watch::Sender::new(state.acls().cloned());
-        Ok(Self { state, history: History::anew(), acls })
+        Ok(Self { state, history: History::anew(), acls, member_news: watch::Sender::default() })
     }
 }
 
 fn sets_acls(kind: &CommandKind) -> bool {
     matches!(kind, CommandKind::SetRule(rule) if matches!(**rule, Rule::Acls(_)))
+}
+
+const fn is_about_members(kind: &CommandKind) -> bool {
+    matches!(kind, CommandKind::ChangeMembers(_) | CommandKind::EndMemberChange { .. })
 }

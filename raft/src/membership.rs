@@ -6,7 +6,6 @@
 //! `finish.rs`, so a cluster never stays between two sets of voters.
 
 mod change;
-mod error;
 mod finish;
 mod picture;
 
@@ -20,6 +19,7 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::Precondition;
 use proto::holdfast::raft as wire;
 use resources::id::{LogIndex, MasterId};
+pub use resources::members::{MemberChange, MembershipError};
 use tokio::time::Instant;
 
 use crate::leadership::Leadership;
@@ -30,8 +30,6 @@ use crate::node::Node;
 use crate::reads::not_leading;
 use crate::types::{LogId, Peer};
 
-pub use change::MemberChange;
-pub use error::MembershipError;
 pub(crate) use finish::Finisher;
 use picture::Picture;
 

@@ -9,8 +9,8 @@
 //! `identity.rs`, `encode.rs`; hash: `digest.rs`), [`trie`] and [`persistent`] (the trees that
 //! all stands in), [`conversion`] (entries: `exchange.rs`), [`earlier`], [`conflict`],
 //! [`stable`] (names of reservations and volumes), [`lease`], [`parse`], [`quantity`], [`quota`],
-//! [`weight`], [`compatibility`], [`volume_path`], [`machine`], [`message`] (what master and
-//! agent tell each other).
+//! [`weight`], [`compatibility`], [`volume_path`], [`machine`], [`members`], [`message`] (what
+//! master and agent tell each other).
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -40,6 +40,7 @@ pub mod kill_policy;
 pub mod lease;
 mod lenient;
 pub mod machine;
+pub mod members;
 pub mod message;
 pub mod opaque;
 pub mod operation;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use super::call::{Key, Mutating};
+use super::call::Mutating;
 use super::client::Client;
 use super::listing::{Listing, View};
 use super::mutation::{Mutation, confirm};
@@ -121,7 +121,7 @@ pub(super) async fn run(
     }
     let progress = Progress::begin(format!("server {verb}: the masters see to it"));
     let wait = mutation.patience().unwrap_or_default().max(PATIENCE);
-    change(client, &Mutating { path, body: &body, wait, key: Key::None, if_version: None }).await?;
+    change(client, &Mutating { wait, ..mutation.call(&path, &body) }).await?;
     drop(progress);
     // Of whoever leads by now: only the leader knows how the others are.
     members(client, output, &View::default()).await

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use chaos::cluster::Member;
 use chaos::wait;
-use serde_json::Value;
+use reqwest::redirect::Policy;
+use serde_json::{Value, json};
 
 use crate::harness::{DEADLINE, Dev, assert_success, errors, holdfast};
 use crate::load::{load, loaded};
@@ -207,4 +208,53 @@ async fn changes_that_cannot_be_are_refused_and_change_nothing() {
         assert!(errors(&output).contains("would lose the quorum"), "{}", errors(&output));
     }
     assert_eq!(ids(&members(&dev), "voter"), before);
+}
+
+/// Id, type and state of every operation.
+async fn operations(dev: &Dev) -> Vec<String> {
+    let listed = dev.read("/api/v1/operations").await;
+    let words = |it: &Value| {
+        ["operation_id", "type", "state"].map(|key| it[key].as_str().unwrap()).join(" ")
+    };
+    listed.as_array().unwrap().iter().map(words).collect()
+}
+
+#[tokio::test]
+async fn changes_are_operations_that_a_key_repeats() {
+    let dev = Dev::start(3, 0);
+    dev.last_log().await;
+    let successors = [(); 2].map(|()| {
+        assert_success(&server(&dev, &["transfer-leader", "--key", "once"]));
+        leader(&members(&dev))
+    });
+    assert_eq!(successors[0], successors[1]);
+    assert_eq!(server(&dev, &["promote", "9"]).status.code(), Some(1));
+    assert_eq!(
+        operations(&dev).await,
+        [
+            "members-1 TRANSFER_LEADER OPERATION_FINISHED",
+            "members-2 PROMOTE_SERVER OPERATION_FAILED"
+        ]
+    );
+    let waited = holdfast(&["--master", &addresses(&dev, 1)[0], "operation", "wait", "members-2"]);
+    assert!(errors(&waited).contains("master 9 is not a member"), "{}", errors(&waited));
+}
+
+#[tokio::test]
+async fn the_next_leader_finishes_a_change_whose_caller_is_gone() {
+    let dev = Dev::start(3, 0);
+    dev.last_log().await;
+    let first = leader(&members(&dev));
+    let [at, _] = addresses(&dev, u16::try_from(first).unwrap());
+    // The caller is sent on to the next leader, and does not go.
+    let client = reqwest::Client::builder().redirect(Policy::none()).no_proxy().build().unwrap();
+    let call =
+        client.post(format!("http://{at}/api/v1/servers/remove")).json(&json!({"id": first}));
+    assert_eq!(call.send().await.unwrap().status(), 307);
+    let others: Vec<u64> = (1..=3).filter(|id| *id != first).collect();
+    let [at, _] = addresses(&dev, u16::try_from(others[0]).unwrap());
+    assert_success(&holdfast(&["--master", &at, "operation", "wait", "members-1"]));
+    assert_eq!(ids(&members(&dev), "voter"), others);
+    // A repeat finds it done.
+    assert_success(&server(&dev, &["remove", &first.to_string(), "--yes"]));
 }

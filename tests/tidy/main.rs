@@ -64,8 +64,8 @@ const DOMAIN_WORDS: [&str; 8] = [
     "operation::",
 ];
 
-/// The parts of the vocabulary that belong to consensus too: its numbers, and time.
-const CONSENSUS_VOCABULARY: [&str; 2] = ["resources::id", "resources::time"];
+/// The parts of the vocabulary that belong to consensus too: its members, its numbers, and time.
+const CONSENSUS_VOCABULARY: [&str; 3] = ["resources::members", "resources::id", "resources::time"];
 
 struct Source {
     /// Path below the root of the workspace.

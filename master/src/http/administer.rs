@@ -18,7 +18,7 @@ use super::incoming::Incoming;
 use super::options::{Earnest, Options};
 use super::{App, dry_run};
 use crate::auth::{Action, Forbidden};
-use crate::leader::{Administration, Consistency};
+use crate::leader::{Administration, Consistency, Granted};
 use crate::state::command::CommandKind;
 use crate::state::rejection::Rejection;
 
@@ -66,6 +66,24 @@ pub(super) async fn execute(
     decided.await.map_err(|failure| as_mesos(&kind, failure))?;
     // No data, so no content type.
     Ok(Response::new(Body::empty()))
+}
+
+/// Executes a command about no single agent that is permitted.
+pub(super) async fn cluster(
+    app: &App,
+    incoming: &Incoming,
+    options: Options,
+    kind: CommandKind,
+) -> Result<Granted, Failure> {
+    app.check_level(kind.needs())?;
+    let administration = Administration {
+        principal: incoming.principal.clone(),
+        source: incoming.source.clone(),
+        key: options.key,
+        if_versions: BTreeMap::new(),
+        kind,
+    };
+    until_decided(app, incoming, || app.handle.administer(administration.clone())).await
 }
 
 impl Asked {

@@ -154,6 +154,13 @@ fn of(recorded: &Applied) -> Vec<Entry> {
             (_, Outcome::Reclaimed(orders)) => {
                 orders.iter().map(|it| entry().of_order(it)).collect()
             }
+            (_, Outcome::Changing { change_id }) => {
+                vec![Entry {
+                    operation_ids: vec![change_id.to_string()],
+                    outcome: "begun",
+                    ..entry()
+                }]
+            }
             (CommandKind::EmptyTrash { .. }, Outcome::Accepted { .. }) => vec![entry()],
             (kind, _) => kind.is_request().then(entry).into_iter().collect(),
         }

@@ -168,7 +168,7 @@ pub(super) async fn transact(
     Ok(Outcome::Accepted(accepted))
 }
 
-fn put(headers: &mut HeaderMap, name: HeaderName, text: &str) {
+pub(super) fn put(headers: &mut HeaderMap, name: HeaderName, text: &str) {
     if let Ok(value) = HeaderValue::from_str(text) {
         headers.insert(name, value);
     }

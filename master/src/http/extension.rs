@@ -1,12 +1,12 @@
 //! Reads that Mesos does not have: this master's place in the cluster, agents with their
-//! sequence numbers, operations by id. Must not be needed by any Mesos client.
-//! Next: `transaction.rs`, `reconcile.rs`, `inventory.rs`.
+//! sequence numbers. Must not be needed by any Mesos client.
+//! Next: `operations.rs`, `transaction.rs`, `reconcile.rs`, `inventory.rs`.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::response::Response;
 use resources::form::ResourceForm;
-use resources::id::{AgentId, LogIndex, OperationId};
+use resources::id::{AgentId, LogIndex};
 use resources::resource::Resource;
 use resources::time::Timestamp;
 use serde::Serialize;
@@ -16,7 +16,7 @@ use super::error::Failure;
 use super::incoming::Incoming;
 use super::read::json;
 use super::reconcile::Discrepancy;
-use super::selection::{Place, Selection};
+use super::selection::Selection;
 use super::{reconcile, shapes, staleness};
 use crate::auth::Viewer;
 use crate::leader::{AgentView, Consistency, Leadership, View};
@@ -24,7 +24,6 @@ use crate::state::LEVEL;
 use crate::state::activation::Activation;
 use crate::state::agents::Agent;
 use crate::state::gone::Gone;
-use crate::state::operations::{OperationRecord, name};
 use crate::state::presence::Presence;
 
 /// The body of `/api/v1/server`.
@@ -303,99 +302,6 @@ fn gone_entry<'a>(viewer: &Viewer<'_>, gone: &'a Gone) -> GoneEntry<'a> {
     }
 }
 
-/// One entry of `/api/v1/operations`.
-#[derive(Serialize)]
-pub(super) struct OperationEntry<'a> {
-    operation_id: &'a str,
-    agent_id: &'a str,
-    seq: u64,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    state: String,
-    message: Option<&'a str>,
-    principal: Option<&'a str>,
-    submitted_at: f64,
-    settled_at: Option<f64>,
-    transaction_id: Option<&'a str>,
-    /// The framework that asked, and its own name for it.
-    framework_id: Option<&'a str>,
-    framework_operation_id: Option<&'a str>,
-    resources: Vec<ResourceForm>,
-}
-
-impl<'a> From<&'a OperationRecord> for OperationEntry<'a> {
-    fn from(record: &'a OperationRecord) -> Self {
-        let converted: Vec<Resource> = record.operation.converted();
-        Self {
-            operation_id: record.operation_id.as_str(),
-            agent_id: record.agent_id.as_str(),
-            seq: record.seq.0,
-            kind: name(&record.operation),
-            state: record.state.to_string(),
-            message: record.message.as_deref(),
-            principal: record.principal.as_ref().map(resources::id::Principal::as_str),
-            submitted_at: shapes::seconds(record.submitted_at),
-            settled_at: record.settled_at.map(shapes::seconds),
-            transaction_id: record.transaction_id.as_ref().map(|id| id.as_str()),
-            framework_id: record.framework_id.as_ref().map(|id| id.as_str()),
-            framework_operation_id: record.own_id.as_ref().map(OperationId::as_str),
-            resources: converted.iter().map(shapes::form).collect(),
-        }
-    }
-}
-
-/// What operations can be selected by.
-const OPERATION_FIELDS: &[&str] =
-    &["agent_id", "state", "type", "principal", "framework_id", "transaction_id", "operation_id"];
-
-/// Operations that are pending or ended lately, in the order of their acceptance, as far as they
-/// are asked for.
-pub(super) fn operations(app: &App, view: &View, incoming: &Incoming) -> Result<Response, Failure> {
-    let (mut selection, viewer) =
-        (Selection::of(incoming, OPERATION_FIELDS)?, app.viewer(incoming));
-    let (agent_id, state) = (selection.take("agent_id"), selection.take("state"));
-    let is = |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|it| it == text);
-    let records = view
-        .state
-        .operations()
-        .filter(|record| is(&agent_id, record.agent_id.as_str()))
-        .filter(|record| is(&state, &record.state.to_string()))
-        .filter(|record| viewer.sees_operation(&record.operation));
-    let mut records: Vec<_> = records.map(|record| (place_of(record), record)).collect();
-    records.sort_by(|(one, _), (other, _)| one.cmp(other));
-    let entries = records.into_iter();
-    selection.answer(incoming, entries.map(|(place, record)| (place, OperationEntry::from(record))))
-}
-
-/// By entry of the log, then by number: texts of one length have the order of their numbers.
-fn place_of(record: &OperationRecord) -> Place {
-    let numbers = [record.index.0].into_iter().chain(place(&record.operation_id));
-    let numbers: Vec<String> = numbers.map(|number| format!("{number:020}")).collect();
-    [numbers.join("."), format!("{:020}", record.seq.0)]
-}
-
-/// Where an operation stands in its entry of the log: the numbers of its id, `<term>-<n>` or
-/// `<term>-<n>.<m>`. Its text would put 1-10 before 1-9, and the orders of several agents are
-/// not numbered together.
-fn place(id: &OperationId) -> Vec<u64> {
-    id.as_str().split(['-', '.']).map_while(|number| number.parse().ok()).collect()
-}
-
-/// One that the reader may not see looks like one that is not there.
-pub(super) fn operation(
-    app: &App,
-    view: &View,
-    incoming: &Incoming,
-    id: &str,
-) -> Result<Response, Failure> {
-    let viewer = app.viewer(incoming);
-    let record = OperationId::parse(id).ok().and_then(|id| view.state.operation(&id));
-    match record.filter(|record| viewer.sees_operation(&record.operation)) {
-        Some(record) => json(incoming, &OperationEntry::from(record)),
-        None => Err(Failure::NotFound(format!("No operation found with ID '{id}'"))),
-    }
-}
-
 /// An index as a number, 0 for none yet.
 fn number(index: Option<LogIndex>) -> u64 {
     index.map_or(0, |index| index.0)
@@ -403,18 +309,4 @@ fn number(index: Option<LogIndex>) -> u64 {
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn operations_stand_in_the_order_of_their_numbers() {
-        let ascending = ["other", "1-2", "1-9", "1-10", "1-10.1", "1-10.2", "1-10.10", "2-1"];
-        let mut ids = ascending.map(|id| OperationId::parse(id).unwrap());
-        ids.sort();
-        ids.sort_by_key(place);
-        assert_eq!(ids.each_ref().map(OperationId::as_str), ascending);
-    }
 }

@@ -36,6 +36,7 @@ mod maintenance;
 mod mutating;
 mod negotiate;
 mod offers;
+mod operations;
 mod operator;
 mod options;
 mod permit;
@@ -394,8 +395,8 @@ fn of_state(
         Route::Tasks => read::tasks(picture, incoming),
         Route::Roles => read::roles(app, picture, incoming),
         Route::Agents => extension::agents(app, view, incoming),
-        Route::Operations => extension::operations(app, view, incoming),
-        Route::Operation(id) => extension::operation(app, view, incoming, id),
+        Route::Operations => operations::list(app, view, incoming),
+        Route::Operation(id) => operations::one(app, view, incoming, id),
         Route::TransactionOf(id) => transaction::entry(app, view, incoming, id),
         Route::Purges => purges::list(app, &view.state, incoming),
         Route::Purge(id) => purges::show(app, &view.state, incoming, id),

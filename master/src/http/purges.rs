@@ -13,14 +13,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::error::Failure;
-use super::execute::until_decided;
 use super::incoming::Incoming;
 use super::options::{Earnest, Options};
-use super::{App, read, rules, shapes};
+use super::{App, administer, read, rules, shapes};
 use crate::auth::{Action, Forbidden, Viewer};
-use crate::leader::{Administration, Consistency, Granted};
+use crate::leader::{Consistency, Granted};
 use crate::state::tenure::purges::{Purge, PurgeId, Scope};
-use crate::state::{Agent, CommandKind, Standing, State, level};
+use crate::state::{Agent, CommandKind, Standing, State};
 
 /// The body that begins a purge: exactly one of these.
 #[derive(Deserialize)]
@@ -85,7 +84,8 @@ pub(super) async fn start(app: &App, incoming: &mut Incoming) -> Result<Response
         let objects: Vec<Object<'_>> = within().map(|(agent, it)| Object::of(agent, it)).collect();
         return read::json(incoming, &json!({"dry_run": true, "objects": objects}));
     }
-    let Granted::Purge(id) = execute(app, incoming, options, CommandKind::Purge { scope }).await?
+    let Granted::Purge(id) =
+        administer::cluster(app, incoming, options, CommandKind::Purge { scope }).await?
     else {
         unreachable!("a purge begins or is refused");
     };
@@ -101,7 +101,7 @@ pub(super) async fn cancel(app: &App, incoming: &Incoming, id: &str) -> Result<R
     let mut state = app.view(incoming, Consistency::Linearizable).await?.state;
     let purge_id = find(&state, id)?.id;
     if options.earnest == Earnest::Real {
-        execute(app, incoming, options, CommandKind::CancelPurge { purge_id }).await?;
+        administer::cluster(app, incoming, options, CommandKind::CancelPurge { purge_id }).await?;
         // The leader has applied everything that it has answered.
         state = app.view(incoming, Consistency::Stale).await?.state;
     }
@@ -170,23 +170,6 @@ fn may_take(
     app.viewer(incoming).sees(resource)
         && (!is_volume || may(Operation::Destroy { volumes: vec![resource.clone()] }))
         && (!is_unreserved || may(Operation::Unreserve { resources: vec![resource.clone()] }))
-}
-
-async fn execute(
-    app: &App,
-    incoming: &Incoming,
-    options: Options,
-    kind: CommandKind,
-) -> Result<Granted, Failure> {
-    app.check_level(level::TENURE)?;
-    let administration = Administration {
-        principal: incoming.principal.clone(),
-        source: incoming.source.clone(),
-        key: options.key,
-        if_versions: BTreeMap::new(),
-        kind,
-    };
-    until_decided(app, incoming, || app.handle.administer(administration.clone())).await
 }
 
 fn find<'a>(state: &'a State, id: &str) -> Result<&'a Purge, Failure> {

@@ -125,14 +125,7 @@ pub(super) async fn announce(app: &App, incoming: &Incoming, call: &str) {
 }
 
 async fn record(app: &App, kind: CommandKind) {
-    let told = app.handle.administer(Administration {
-        principal: None,
-        source: SourceAddr("master".into()),
-        key: None,
-        if_versions: BTreeMap::new(),
-        kind,
-    });
-    if let Err(error) = told.await {
+    if let Err(error) = app.handle.administer(Administration::own(kind)).await {
         tracing::info!(%error, "requests did not come into the trail");
     }
 }

@@ -1,7 +1,9 @@
 //! The masters themselves (contract, extensions): `GET /api/v1/servers` lists the members, and
 //! `POST /api/v1/servers/{add,promote,remove,replace,transfer-leader}` changes them, one change
-//! at a time; the answer comes when the change is complete, and lists the members after it. Every
-//! call may be repeated. Must not judge a change: that is `raft`'s. Next: `server.rs`.
+//! at a time, each as an operation; the answer comes when it has ended, and lists the members after
+//! it. Every call may be repeated. Must not judge a change: that is `raft`'s. Next: `server.rs`.
+
+use std::time::Duration;
 
 use axum::response::Response;
 use edge::media::Media;
@@ -10,15 +12,21 @@ use resources::id::MasterId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::error::Failure;
+use super::error::{Failure, OPERATION_ID};
 use super::incoming::Incoming;
 use super::negotiate;
 use super::options::{Earnest, Options};
 use super::route::MemberCall;
-use super::{App, dry_run, read, refusals};
+use super::{App, administer, dry_run, execute, read, refusals};
 use crate::auth::Action;
 use crate::config::Address;
-use crate::leader::Leadership;
+use crate::leader::{Granted, Leadership};
+use crate::state::command::CommandKind;
+use crate::state::level;
+
+/// How long a caller is kept waiting; the change goes on without it. A replacement may take 20
+/// seconds to catch up.
+const WAIT_MAX: Duration = Duration::from_secs(25);
 
 /// One entry of `/api/v1/servers`.
 #[derive(Debug, Serialize)]
@@ -107,13 +115,18 @@ pub(super) async fn change(
         Media::Json => {}
         Media::Protobuf => return Err(Failure::UnsupportedMediaType),
     }
-    let earnest = Options::of_cluster(incoming)?.earnest;
+    let options = Options::of_cluster(incoming)?;
+    let earnest = options.earnest;
     let change = decode(call, &incoming.bytes().await?)?;
     if !app.config.authorizer.may(incoming.principal.as_ref(), Action::ManageServers, None) {
         return Err(Failure::Forbidden("the members are not yours to change".to_owned()));
     }
     let outcome = match earnest {
         Earnest::DryRun => app.handle.try_members(&change).await,
+        Earnest::Real if app.handle.level() >= level::MEMBERS => {
+            return track(app, incoming, options, change).await;
+        }
+        // The level waits for every member, also for a lost one that is to be removed.
         Earnest::Real => {
             refusals::announce(app, incoming, &change.to_string()).await;
             app.handle.change_members(&change).await
@@ -129,6 +142,34 @@ pub(super) async fn change(
         Earnest::DryRun => dry_run::verdict(incoming, refusal.as_ref()),
         Earnest::Real => refusal.map_or_else(|| list(app, incoming), Err),
     }
+}
+
+/// Puts a change on record, and answers when it has ended.
+async fn track(
+    app: &App,
+    incoming: &Incoming,
+    options: Options,
+    change: MemberChange,
+) -> Result<Response, Failure> {
+    let leaves = change.leaver() == Some(app.config.id);
+    let kind = CommandKind::ChangeMembers(change);
+    let Granted::Change(id) = administer::cluster(app, incoming, options, kind).await? else {
+        unreachable!("a change of the members is granted as one")
+    };
+    let mut leadership = app.handle.leadership_changes();
+    let follows = |now: &Leadership| matches!(now, Leadership::Following { .. });
+    let has_handed_over = async { leadership.wait_for(follows).await.is_ok() };
+    let outcome = tokio::select! {
+        outcome = app.handle.member_outcome(id) => outcome,
+        // A master that leaves never hears of the end. The next one takes the call for a repeat.
+        true = has_handed_over, if leaves => return Err(app.not_here(incoming)),
+        () = tokio::time::sleep(WAIT_MAX) => None,
+    };
+    let outcome = outcome.ok_or_else(|| Failure::OutcomeUnknown { operation_id: Some(id.into()) });
+    outcome?.map_err(Failure::Members)?;
+    let mut response = list(app, incoming)?;
+    execute::put(response.headers_mut(), OPERATION_ID, &id.to_string());
+    Ok(response)
 }
 
 fn decode(call: MemberCall, body: &[u8]) -> Result<MemberChange, Failure> {

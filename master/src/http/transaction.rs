@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::error::Failure;
-use super::extension::OperationEntry;
 use super::incoming::Incoming;
 use super::negotiate;
+use super::operations::OperationEntry;
 use super::options::Options;
 use super::permit::Asked;
 use super::{App, execute, read, shapes};

@@ -118,6 +118,7 @@ impl Core {
             | Response::Ruled
             | Response::Reclaimed(_)
             | Response::Purging { .. }
+            | Response::Changing { .. }
             | Response::Registered { .. }
             | Response::Accepted { .. }
             | Response::Transacted { .. }

@@ -182,6 +182,7 @@ impl Core {
                 Ok(Granted::Transaction(accepted))
             }
             Response::Ruled => Ok(Granted::Rule),
+            Response::Changing { change_id } => Ok(Granted::Change(change_id)),
             Response::Purging { purge_id } => Ok(Granted::Purge(purge_id)),
             Response::Rejected(rejection) => Err(Refusal::Rejected(rejection)),
             Response::Done => Ok(Granted::Nothing),

@@ -29,6 +29,7 @@ impl fmt::Display for Action {
             Self::Answer(call_id, Ok(Granted::Purge(id))) => {
                 write!(f, "answer {call_id} purge {id}")
             }
+            Self::Answer(call_id, Ok(Granted::Change(id))) => write!(f, "answer {call_id} {id}"),
             Self::Answer(call_id, Ok(Granted::Nothing)) => write!(f, "answer {call_id} done"),
             Self::Answer(call_id, Err(refusal)) => write!(f, "answer {call_id} {refusal}"),
             Self::AnswerWait(waiter_id, answer) => match &**answer {

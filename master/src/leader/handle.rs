@@ -146,7 +146,11 @@ impl Handle {
     pub async fn execute(&self, call: Call) -> Result<Accepted, Refusal> {
         match self.request(Request::Operate(call)).await? {
             Granted::Operation(accepted) => Ok(accepted),
-            Granted::Transaction(_) | Granted::Rule | Granted::Purge(_) | Granted::Nothing => {
+            Granted::Transaction(_)
+            | Granted::Rule
+            | Granted::Purge(_)
+            | Granted::Change(_)
+            | Granted::Nothing => {
                 unreachable!("an operation is granted as one")
             }
         }
@@ -159,7 +163,11 @@ impl Handle {
     pub async fn transact(&self, transaction: Transaction) -> Result<TransactionAccepted, Refusal> {
         match self.request(Request::Transact(transaction)).await? {
             Granted::Transaction(accepted) => Ok(accepted),
-            Granted::Operation(_) | Granted::Rule | Granted::Purge(_) | Granted::Nothing => {
+            Granted::Operation(_)
+            | Granted::Rule
+            | Granted::Purge(_)
+            | Granted::Change(_)
+            | Granted::Nothing => {
                 unreachable!("a transaction is granted as one")
             }
         }
@@ -175,6 +183,7 @@ impl Handle {
             Granted::Operation(_)
             | Granted::Transaction(_)
             | Granted::Purge(_)
+            | Granted::Change(_)
             | Granted::Nothing => {
                 unreachable!("a rule is granted as one")
             }

@@ -18,6 +18,7 @@ use thiserror::Error;
 use crate::state::State;
 use crate::state::command::{CommandKind, IdempotencyKey, SourceAddr};
 use crate::state::dry_run::{Asked, DryRun, FailedCheck, Together};
+use crate::state::members::ChangeId;
 use crate::state::rejection::Rejection;
 use crate::state::rules::Rule;
 use crate::state::tenure::purges::PurgeId;
@@ -126,6 +127,8 @@ pub enum Granted {
     Rule,
     /// The purge has begun.
     Purge(PurgeId),
+    /// The change of the members is on record.
+    Change(ChangeId),
     /// It is done, and there is nothing to tell.
     Nothing,
 }
@@ -275,4 +278,12 @@ pub enum NotSettled {
 
 fn subject(operation_id: Option<&OperationId>) -> String {
     operation_id.map_or_else(|| "the call".to_owned(), |id| format!("operation {id}"))
+}
+
+impl Administration {
+    /// A command that this master gives by itself.
+    pub fn own(kind: CommandKind) -> Self {
+        let source = SourceAddr("master".into());
+        Self { principal: None, source, key: None, if_versions: BTreeMap::new(), kind }
+    }
 }

@@ -320,6 +320,7 @@ pub(super) fn answer(ask_id: AskId, response: &Response) -> Action {
         | Response::Ruled
         | Response::Reclaimed(_)
         | Response::Purging { .. }
+        | Response::Changing { .. }
         | Response::Registered { .. }
         | Response::Accepted { .. }
         | Response::Transacted { .. }

@@ -69,6 +69,7 @@ impl CommandKind {
             | Self::Renew { .. }
             | Self::Purge { .. }
             | Self::CancelPurge { .. }
+            | Self::ChangeMembers(_)
             | Self::Transact { .. }
             | Self::Reconcile { .. }
             | Self::Subscribe { .. }
@@ -102,6 +103,7 @@ impl CommandKind {
             | Self::CompleteDrain { .. }
             | Self::EmptyTrash { .. }
             | Self::Reclaim { .. }
+            | Self::EndMemberChange { .. }
             | Self::RaiseAlarm { .. } => false,
         }
     }

@@ -14,7 +14,7 @@
 //! the same of each removed framework that is kept, oldest first, with its number
 //! Tombstone (id, number)*, by id
 //! Quota*, Weight*, by role, Maintenance and Acls when there are any, Guarded*, by role
-//! Purge*, by id
+//! Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
 //! Forgotten (work directory, id, last order)*, by work directory
 //! Alarm*
@@ -47,6 +47,7 @@ use super::forgotten::Forgotten;
 use super::gone::Gone;
 use super::keys::KeyEntry;
 use super::maintenance::Maintenance;
+use super::members::MemberOperation;
 use super::operations::OperationRecord;
 use super::presence::Presence;
 use super::reconcile::Held;
@@ -146,6 +147,7 @@ enum Row {
     Guarded(Role),
     Tenure(Box<TenureRow>),
     Purge(Box<Purge>),
+    MemberOperation(Box<MemberOperation>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -165,6 +167,8 @@ struct Head {
     keys_next: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     frameworks_made: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    member_changes_made: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands it over like this")]
@@ -273,6 +277,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         settled_next: state.settled_next,
         keys_next: state.keys.next(),
         frameworks_made: state.frameworks_made,
+        member_changes_made: state.member_changes_made,
     };
     let settled = state.settled.iter().filter_map(|(number, id)| {
         let record = Box::new(state.operation(id)?.clone());
@@ -304,6 +309,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(state.acls.clone().map(Row::Acls))
         .chain(state.guarded_roles.iter().cloned().map(Row::Guarded))
         .chain(state.purges().map(|purge| Row::Purge(Box::new(purge.clone()))))
+        .chain(state.member_operations().map(|it| Row::MemberOperation(Box::new(it.clone()))))
         .chain(state.gone_agents().flat_map(gone_rows))
         .chain(forgotten)
         .chain(state.alarms().cloned().map(Row::Alarm))

@@ -15,6 +15,7 @@ use resources::id::{
     AgentId, ClusterId, FrameworkId, Incarnation, MasterId, OperationId, Principal, Seq, TaskId,
     Term, UpdateId,
 };
+use resources::members::MemberChange;
 use resources::message::{ExecutorExit, Registration};
 use resources::opaque::Opaque;
 use resources::operation::Operation;
@@ -31,6 +32,7 @@ pub use super::audit::{EdgeOutcome, EdgeRequest};
 pub use super::effect::{Change, Effect};
 pub use super::keys::IdempotencyKey;
 use super::level;
+use super::members::{ChangeId, Outcome};
 pub use super::notice::{FeedbackState, Notice, OperationStatus};
 use super::presence::Away;
 use super::reconcile::{Choice, Held};
@@ -336,6 +338,15 @@ pub enum CommandKind {
         /// Which.
         agent_id: AgentId,
     },
+    /// Have whoever leads change the members, after the changes before this one.
+    ChangeMembers(MemberChange),
+    /// A change of the members is complete, or refused.
+    EndMemberChange {
+        /// Which.
+        change_id: ChangeId,
+        /// How it ended.
+        outcome: Outcome,
+    },
     /// Keep in the log what edges refused or only tried.
     RecordRequests {
         /// Of each kind one.
@@ -373,6 +384,7 @@ impl CommandKind {
             | Self::Purge { .. }
             | Self::CancelPurge { .. }
             | Self::Reclaim { .. } => level::TENURE,
+            Self::ChangeMembers(_) | Self::EndMemberChange { .. } => level::MEMBERS,
             _ => level::FIRST,
         }
     }

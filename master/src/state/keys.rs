@@ -223,6 +223,7 @@ impl KeyTable {
             | Response::Transacted { .. }
             | Response::Ruled
             | Response::Purging { .. }
+            | Response::Changing { .. }
             | Response::Done => true,
             Response::Rejected(rejection) => rejection.is_kept_under_key(),
             Response::Registered { .. }
@@ -342,6 +343,8 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::Renew { .. }
         | CommandKind::Purge { .. }
         | CommandKind::CancelPurge { .. }
+        | CommandKind::ChangeMembers(_)
+        | CommandKind::EndMemberChange { .. }
         | CommandKind::Reclaim { .. }
         | CommandKind::RaiseAlarm { .. }) => digest(&("other", versions, kind)),
     }

@@ -11,3 +11,5 @@ pub const SAFEGUARDS: u32 = 3;
 pub const OWNERS: u32 = 4;
 /// Leases, purges, the record of which framework made what, and changes of members in the trail.
 pub const TENURE: u32 = 5;
+/// Changes of members as operations.
+pub const MEMBERS: u32 = 6;

@@ -51,3 +51,9 @@ pub const GONE_AGENTS_REMEMBERED_MAX: u64 = 1_000;
 pub const ENDED_PURGES_MAX: usize = 100;
 /// What one command does for the leases and purges of an agent at most, so that none is slow.
 pub const RECLAIM_STEPS_MAX: usize = 256;
+
+/// Changes of the members that are on record.
+pub const MEMBER_OPERATIONS_MAX: usize = 256;
+
+/// Of them, those that have not ended; a further one fails at once.
+pub const MEMBER_OPERATIONS_PENDING_MAX: usize = 8;

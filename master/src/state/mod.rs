@@ -5,11 +5,11 @@
 //! Reading order: [`command`], [`accept`], [`effect`], [`notice`] and [`rejection`] (what is asked
 //! and answered), `reading` (what can be looked up), [`agents`], [`usage`] (what of one is free),
 //! [`presence`], [`activation`] and [`gone`] (their lives), [`limits`], [`keys`] (repeats),
-//! [`rules`] ([`quota`], [`weights`], [`maintenance`], [`acls`], [`owners`]), [`level`], [`audit`],
-//! [`safeguards`] and [`tenure`] (how things are kept, and how they end), [`operations`],
-//! [`checks`], [`transactions`], [`dry_run`], [`explain`], [`reservations`], [`confirm`],
-//! [`reconcile`] (what a registration comes to), [`frameworks`], [`tasks`], `judge` (ACCEPT),
-//! `feedback` (what frameworks hear of operations), [`codec`] (snapshots).
+//! [`rules`] ([`quota`], [`weights`], [`maintenance`], [`acls`], [`owners`]), [`level`],
+//! [`members`], [`audit`], [`safeguards`] and [`tenure`] (how things are kept, and how they end),
+//! [`operations`], [`checks`], [`transactions`], [`dry_run`], [`explain`], [`reservations`],
+//! [`confirm`], [`reconcile`] (what a registration comes to), [`frameworks`], [`tasks`], `judge`
+//! (ACCEPT), `feedback` (what frameworks hear of operations), [`codec`] (snapshots).
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -39,6 +39,7 @@ pub mod keys;
 pub mod level;
 pub mod limits;
 pub mod maintenance;
+pub mod members;
 pub mod notice;
 pub mod operations;
 pub mod owners;
@@ -85,6 +86,7 @@ pub use self::gone::Gone;
 pub use self::judge::VoidAccept;
 use self::keys::{KeyName, KeyTable, Looked};
 pub use self::maintenance::Maintenance;
+use self::members::{ChangeId, MemberOperation};
 pub use self::operations::{OperationRecord, OperationState};
 use self::owners::GuardedRoles;
 pub use self::presence::{Away, Presence};
@@ -96,7 +98,7 @@ use self::tenure::purges::{Purge, PurgeId};
 pub use self::transactions::{TransactionId, TransactionRecord, TransactionState};
 
 /// The highest feature level that this program knows.
-pub const LEVEL: u32 = level::TENURE;
+pub const LEVEL: u32 = level::MEMBERS;
 
 /// When and where in the log something happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,6 +154,8 @@ pub struct State {
     acls: Option<Text>,
     guarded_roles: GuardedRoles,
     purges: PersistentMap<PurgeId, Purge>,
+    member_operations: PersistentMap<ChangeId, MemberOperation>,
+    member_changes_made: u64,
 }
 
 /// A leader's first word.
@@ -221,6 +225,8 @@ impl Default for State {
             acls: None,
             guarded_roles: GuardedRoles::default(),
             purges: PersistentMap::default(),
+            member_operations: PersistentMap::default(),
+            member_changes_made: 0,
         }
     }
 }
@@ -362,6 +368,13 @@ impl State {
                 self.drain(now, agent_id, (*max_grace, *mark_gone))
             }
             CommandKind::CompleteDrain { agent_id } => Ok(self.complete_drain(now, agent_id)),
+            CommandKind::ChangeMembers(change) => {
+                Ok((self.begin_member_change(now, command.principal.as_ref(), change), Vec::new()))
+            }
+            CommandKind::EndMemberChange { change_id, outcome } => {
+                self.end_member_change(now, *change_id, outcome);
+                Ok((Response::Done, Vec::new()))
+            }
             // That it stands in the log is all of it.
             CommandKind::RecordRequests { .. } => Ok((Response::Done, Vec::new())),
             CommandKind::RaiseAlarm { agent_id, text } => {

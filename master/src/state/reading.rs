@@ -7,6 +7,7 @@ use resources::id::{
     AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, MasterId, OperationId, Seq, TaskId,
 };
 use resources::message::{Instruction, Order};
+use resources::persistent::PersistentMap;
 use resources::time::Timestamp;
 
 use super::agents::Agent;
@@ -42,8 +43,10 @@ impl State {
         self.is_restored
     }
     /// Says that it comes from a backup.
-    pub const fn mark_restored(&mut self) {
+    pub fn mark_restored(&mut self) {
         self.is_restored = true;
+        // They were about other masters.
+        self.member_operations = PersistentMap::default();
     }
     /// Cluster time of the last entry.
     #[must_use]

@@ -207,6 +207,24 @@ fn tenure_of_version_1() {
     check_snapshot("snapshot-1-tenure.msgpack", &[&before[..], &TENURE].concat());
 }
 
+/// Changes of the members.
+const MEMBERS: [&str; 7] = [
+    "server add 4 h4:6050 as=ops key=k1",
+    "server done 1",
+    "server promote 4",
+    "server silent 2 4",
+    "server replace 1 5 h5:6050",
+    "server remove 2",
+    "server transfer 3",
+];
+
+#[test]
+fn members_of_version_1() {
+    check_commands("command-members-1", MEMBERS.iter());
+    let before = ["form c", "office 1 h1:5050 2", "raise 6"];
+    check_snapshot("snapshot-1-members.msgpack", &[&before[..], &MEMBERS].concat());
+}
+
 /// Applies the commands from the beginning; the snapshot of that is the golden one.
 fn check_snapshot(name: &str, commands: &[&str]) {
     let mut state = State::default();

@@ -50,7 +50,7 @@ use master::state::transactions::{Member, TransactionId};
 use master::state::weights::WeightUpdate;
 
 use super::notation::{amount, list};
-use super::{agents, schedulers, tenure};
+use super::{agents, members, schedulers, tenure};
 
 /// A line in parts: its words, and what stands behind `name=`.
 pub(crate) struct Line<'a> {
@@ -104,6 +104,7 @@ pub(crate) fn command(text: &str) -> Command {
             _ => agents::kind(&line)
                 .or_else(|| schedulers::kind(&line))
                 .or_else(|| tenure::kind(&line))
+                .or_else(|| members::kind(&line))
                 .unwrap_or_else(|| kind(&line)),
         },
     }

@@ -17,6 +17,7 @@ mod damaged;
 mod leader;
 mod lines;
 mod machine;
+mod members;
 mod model;
 mod notation;
 mod reports;

@@ -91,6 +91,7 @@ impl Play {
                 let agent = self.state.agent(&AgentId::parse(line.words[1]).unwrap());
                 return super::tenure::terms(agent.unwrap(), self.clock);
             }
+            "servers" => return super::members::on_record(&self.state),
             "help" => return self.help(),
             "frameworks" => return self.frameworks(),
             "tasks" => return self.tasks(&framework_id(line.words[1])),

@@ -1,67 +1,10 @@
 //! A change of the members as a value, to be carried out or only judged. Must not know how a step
 //! is proposed. Next: `picture.rs`.
 
-use std::fmt;
-
-use resources::id::MasterId;
-
-use super::{MembershipError, Picture, Role};
+use super::{MemberChange, MembershipError, Picture, Role};
 use crate::error::ProposeError;
 use crate::machine::Machine;
 use crate::node::Node;
-
-/// A change of the members.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MemberChange {
-    /// Take a master in as a learner.
-    Add {
-        /// Its number.
-        id: MasterId,
-        /// Its peer address.
-        peer: String,
-    },
-    /// Make a learner that has caught up a voter.
-    Promote {
-        /// Its number.
-        id: MasterId,
-    },
-    /// Let a member go.
-    Remove {
-        /// Its number.
-        id: MasterId,
-    },
-    /// Put a master in the place of another.
-    Replace {
-        /// Who goes.
-        old: MasterId,
-        /// Who comes.
-        new: MasterId,
-        /// The peer address of who comes.
-        peer: String,
-    },
-    /// Give leadership to another voter.
-    TransferLeader {
-        /// To whom; to the one with the longest log when none.
-        to: Option<MasterId>,
-    },
-}
-
-impl fmt::Display for MemberChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Add { id, peer } => write!(f, "add master {id} at {peer}"),
-            Self::Promote { id } => write!(f, "promote master {id}"),
-            Self::Remove { id } => write!(f, "remove master {id}"),
-            Self::Replace { old, new, peer } => {
-                write!(f, "replace master {old} by master {new} at {peer}")
-            }
-            Self::TransferLeader { to: Some(to) } => {
-                write!(f, "transfer leadership to master {to}")
-            }
-            Self::TransferLeader { to: None } => f.write_str("transfer leadership"),
-        }
-    }
-}
 
 impl<M: Machine> Node<M> {
     /// Carries a change out and returns when it is complete. Repeating one does no harm.
@@ -82,7 +25,7 @@ impl<M: Machine> Node<M> {
                     return Ok(());
                 }
                 self.transfer_leadership(*to).await.map_err(|error| match error {
-                    ProposeError::NoQuorum => MembershipError::no_successor(),
+                    ProposeError::NoQuorum => no_successor(),
                     other => other.into(),
                 })
             }
@@ -128,4 +71,21 @@ impl<M: Machine> Node<M> {
             MemberChange::TransferLeader { to } => picture.expect_successor(*to),
         }
     }
+}
+
+impl From<ProposeError> for MembershipError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::NotLeader { leader } => Self::NotLeader { leader },
+            ProposeError::NoQuorum => Self::NoQuorum,
+            ProposeError::Stopped => Self::Stopped,
+            ProposeError::TooLarge { .. } | ProposeError::TooNew { .. } | ProposeError::Unknown => {
+                Self::Unknown
+            }
+        }
+    }
+}
+
+pub(super) fn no_successor() -> MembershipError {
+    MembershipError::Impossible { reason: "there is no other voter that answers".to_owned() }
 }

@@ -8,6 +8,7 @@ use openraft::async_runtime::WatchReceiver;
 use resources::id::{LogIndex, MasterId};
 use tokio::time::Instant;
 
+use super::change::no_successor;
 use super::{LAG_MAX, MembershipError, Role};
 use crate::leadership::Leadership;
 use crate::machine::Machine;
@@ -120,7 +121,7 @@ impl Picture {
     pub(super) fn expect_successor(&self, to: Option<MasterId>) -> Result<(), MembershipError> {
         let Some(id) = to else {
             let is_alone = self.voters_with(&[], &[self.me]).is_disjoint(&self.answering);
-            return if is_alone { Err(MembershipError::no_successor()) } else { Ok(()) };
+            return if is_alone { Err(no_successor()) } else { Ok(()) };
         };
         if self.expect_role(id)? == Role::Learner {
             let reason = format!("master {id} is a learner and cannot lead");

@@ -133,6 +133,7 @@ impl Sessions {
             | Response::Ruled
             | Response::Reclaimed(_)
             | Response::Purging { .. }
+            | Response::Changing { .. }
             | Response::Accepted { .. }
             | Response::Transacted { .. }
             | Response::Subscribed { .. }

@@ -134,6 +134,7 @@ impl Books {
             | Row::Guarded(_)
             | Row::Tenure(_)
             | Row::Purge(_)
+            | Row::MemberOperation(_)
             | Row::End { .. } => return Ok(false),
         }
         Ok(true)

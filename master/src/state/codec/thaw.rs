@@ -123,7 +123,8 @@ impl Reader {
             | Row::Maintenance(_)
             | Row::Acls(_)
             | Row::Guarded(_)
-            | Row::Purge(_)) => {
+            | Row::Purge(_)
+            | Row::MemberOperation(_)) => {
                 self.close()?;
                 self.rule(row);
             }
@@ -174,6 +175,7 @@ impl Reader {
             Row::Acls(text) => self.state.acls = Some(text),
             Row::Guarded(role) => self.state.guarded_roles.insert(role),
             Row::Purge(purge) => self.state.purges.insert_mut(purge.id, *purge),
+            Row::MemberOperation(it) => self.state.member_operations.insert_mut(it.id, *it),
             Row::Head(_)
             | Row::Agent(_)
             | Row::Confirmed { .. }
@@ -214,6 +216,7 @@ impl Reader {
             agents_made: head.agents_made,
             settled_next: head.settled_next,
             frameworks_made: head.frameworks_made,
+            member_changes_made: head.member_changes_made,
             alarms: VecDeque::new(),
             ..State::default()
         };

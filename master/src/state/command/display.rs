@@ -38,6 +38,13 @@ impl fmt::Display for CommandKind {
                 write!(f, "renew {agent_id} {}", list(resources))
             }
             Self::Purge { scope } => write!(f, "purge {scope}"),
+            Self::ChangeMembers(change) => write!(f, "change-members to {change}"),
+            Self::EndMemberChange { change_id, outcome: Ok(()) } => {
+                write!(f, "end-member-change {change_id}")
+            }
+            Self::EndMemberChange { change_id, outcome: Err(error) } => {
+                write!(f, "end-member-change {change_id}: {error}")
+            }
             Self::CancelPurge { purge_id } => write!(f, "cancel-purge {purge_id}"),
             Self::Reclaim { agent_id, name } => write!(f, "reclaim {agent_id} {name}"),
             Self::Transact { transaction_id, members } => {

@@ -7,6 +7,7 @@ use resources::id::{AgentId, FrameworkId, OperationId};
 use resources::resource::Resource;
 use serde::{Deserialize, Serialize};
 
+use super::super::members::ChangeId;
 use super::super::rejection::{Rejection, list};
 use super::super::tenure::Reclaimed;
 use super::super::tenure::purges::PurgeId;
@@ -63,6 +64,11 @@ pub enum Response {
         /// Its number.
         purge_id: PurgeId,
     },
+    /// The change of the members is on record.
+    Changing {
+        /// Its number.
+        change_id: ChangeId,
+    },
     /// Leases and purges have given these orders. No command names them, and the trail has to.
     Reclaimed(Vec<Reclaimed>),
     /// The state says no and is as it was.
@@ -92,6 +98,7 @@ impl fmt::Display for Response {
             }
             Self::Reclaimed(orders) => write!(f, "reclaimed by {} orders", orders.len()),
             Self::Ruled => f.write_str("ruled"),
+            Self::Changing { change_id } => write!(f, "changing as {change_id}"),
             Self::Purging { purge_id } => write!(f, "purging as {purge_id}"),
             Self::Rejected(rejection) => write!(f, "rejected: {rejection}"),
         }

@@ -1,12 +1,78 @@
-//! Why a membership did not change.
+//! Changes of who the masters are, and why one does not come about: what consensus carries out and
+//! the state keeps on record. A wire format: variants are only added. Next: `message.rs`.
 
-use resources::id::MasterId;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::error::ProposeError;
+use crate::id::MasterId;
+
+/// A change of the members.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberChange {
+    /// Take a master in as a learner.
+    Add {
+        /// Its number.
+        id: MasterId,
+        /// Its peer address.
+        peer: String,
+    },
+    /// Make a learner that has caught up a voter.
+    Promote {
+        /// Its number.
+        id: MasterId,
+    },
+    /// Let a member go.
+    Remove {
+        /// Its number.
+        id: MasterId,
+    },
+    /// Put a master in the place of another.
+    Replace {
+        /// Who goes.
+        old: MasterId,
+        /// Who comes.
+        new: MasterId,
+        /// The peer address of who comes.
+        peer: String,
+    },
+    /// Give leadership to another voter.
+    TransferLeader {
+        /// To whom; to the one with the longest log when none.
+        to: Option<MasterId>,
+    },
+}
+
+impl fmt::Display for MemberChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Add { id, peer } => write!(f, "add master {id} at {peer}"),
+            Self::Promote { id } => write!(f, "promote master {id}"),
+            Self::Remove { id } => write!(f, "remove master {id}"),
+            Self::Replace { old, new, peer } => {
+                write!(f, "replace master {old} by master {new} at {peer}")
+            }
+            Self::TransferLeader { to: Some(to) } => {
+                write!(f, "transfer leadership to master {to}")
+            }
+            Self::TransferLeader { to: None } => f.write_str("transfer leadership"),
+        }
+    }
+}
+
+impl MemberChange {
+    /// The member that it lets go, or moves to another address.
+    pub const fn leaver(&self) -> Option<MasterId> {
+        match self {
+            Self::Remove { id } | Self::Replace { old: id, .. } => Some(*id),
+            Self::Add { .. } | Self::Promote { .. } | Self::TransferLeader { .. } => None,
+        }
+    }
+}
 
 /// Why a membership did not change. All but `Unknown` say that this call changed nothing.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum MembershipError {
     /// Another node leads and has to be asked.
     #[error("this master does not lead")]
@@ -128,24 +194,5 @@ impl MembershipError {
             | Self::Refused { .. }
             | Self::Impossible { .. } => false,
         }
-    }
-}
-
-impl From<ProposeError> for MembershipError {
-    fn from(error: ProposeError) -> Self {
-        match error {
-            ProposeError::NotLeader { leader } => Self::NotLeader { leader },
-            ProposeError::NoQuorum => Self::NoQuorum,
-            ProposeError::Stopped => Self::Stopped,
-            ProposeError::TooLarge { .. } | ProposeError::TooNew { .. } | ProposeError::Unknown => {
-                Self::Unknown
-            }
-        }
-    }
-}
-
-impl MembershipError {
-    pub(super) fn no_successor() -> Self {
-        Self::Impossible { reason: "there is no other voter that answers".to_owned() }
     }
 }
