@@ -179,8 +179,7 @@ async fn listen(mut stream: TcpStream, ear: Arc<Ear>, looks: bool) {
         let mut delays = Vec::new();
         while let Some((chunk, end)) = next_chunk(&unread[begin..]) {
             // Heartbeats and the first record tell nothing that happened.
-            let time = chunk.len().checked_sub(64).and_then(|tail| time_of(&chunk[tail..]));
-            if let Some(time) = time {
+            if let Some(time) = time_of(chunk) {
                 ear.events.fetch_add(1, Ordering::Relaxed);
                 let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
                 delays.push(now.saturating_sub(time));
@@ -205,8 +204,8 @@ fn next_chunk(bytes: &[u8]) -> Option<(&[u8], usize)> {
 
 /// When an event happened: the last thing that is said of it.
 fn time_of(record: &[u8]) -> Option<Duration> {
-    let begin = record.windows(TIME.len()).position(|window| window == TIME)? + TIME.len();
-    let digits = record[begin..].split(|byte| !byte.is_ascii_digit()).next()?;
+    let (before, last) = record.split_at(record.iter().rposition(|byte| *byte == b':')? + 1);
+    let digits = last.split(|byte| *byte == b'}').next().filter(|_| before.ends_with(TIME))?;
     std::str::from_utf8(digits).ok()?.parse().ok().map(Duration::from_nanos)
 }
 

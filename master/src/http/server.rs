@@ -46,6 +46,10 @@ const ACCEPT_REST: Duration = Duration::from_millis(100);
 /// system may have a lower limit.
 const WAITING_CONNECTIONS_MAX: u32 = 16_384;
 
+/// Bytes that an HTTP/1.1 connection holds each way: the longest head of a request, and what waits
+/// for a slow reader.
+const BUFFER_BYTES_MAX: usize = 128 << 10;
+
 /// Where requests are answered.
 #[derive(Clone)]
 pub(crate) struct Threads {
@@ -252,6 +256,7 @@ impl Connection {
         });
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
+        builder.writev(false).max_buf_size(BUFFER_BYTES_MAX);
         let connection = builder.serve_connection(TokioIo::new(stream), service);
         let mut serving = Box::pin(async move {
             let mut connection = std::pin::pin!(connection);
@@ -313,6 +318,8 @@ async fn serve(
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
+    // Each event is a chunk, and the library would hand the system only sixteen at a time.
+    builder.http1().writev(false).max_buf_size(BUFFER_BYTES_MAX);
     builder
         .http2()
         .timer(TokioTimer::new())

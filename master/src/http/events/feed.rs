@@ -21,6 +21,9 @@ use crate::leader::{Handle, Happening, Piece};
 
 /// Rest between two pieces: a thousand streams that wake up for each event would do nothing else.
 const REST: Duration = Duration::from_millis(5);
+
+/// And so much longer for each stream: a few times what it costs to wake one and write to it.
+const REST_EACH: Duration = Duration::from_micros(30);
 /// The newest events whose texts are kept: whoever is further behind prints them for itself.
 const TEXTS_MAX: usize = 4096;
 /// Events that a stream takes at a time.
@@ -164,6 +167,8 @@ async fn read(handle: Handle, shared: Arc<Shared>) {
                 let (upto, is_all) = (piece.upto, piece.upto == Place::behind(piece.upto.index));
                 shared.take_in(&handle, piece);
                 if is_all {
+                    let streams = u32::try_from(shared.moved.receiver_count()).unwrap_or(u32::MAX);
+                    tokio::time::sleep(REST_EACH * streams).await;
                     handle.applied_after(upto.index).await;
                 }
             }
