@@ -67,7 +67,10 @@ impl Resources {
     /// Adds every element of another set.
     pub fn add_all(&mut self, other: &Self) {
         for (key, held) in other.held.iter() {
-            self.add_counted(key.clone(), &held.resource, held.count);
+            match self.held.contains_key(key) {
+                true => self.add_counted(key.clone(), &held.resource, held.count),
+                false => self.held.insert(key.clone(), Arc::clone(held)),
+            }
         }
     }
     fn add_counted(&mut self, key: Key, resource: &Resource, count: u64) {

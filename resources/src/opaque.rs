@@ -26,7 +26,8 @@ impl Opaque {
 
 impl From<Vec<u8>> for Opaque {
     fn from(bytes: Vec<u8>) -> Self {
-        Self(bytes.into())
+        // All empty ones are the same.
+        if bytes.is_empty() { Self::default() } else { Self(bytes.into()) }
     }
 }
 

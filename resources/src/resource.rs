@@ -195,7 +195,7 @@ pub enum ReservationKind {
 /// A multiset of labels, kept sorted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "Vec<Label>", into = "Vec<Label>")]
-pub struct Labels(Vec<Label>);
+pub struct Labels(Box<[Label]>);
 
 /// One label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -223,13 +223,13 @@ impl Labels {
 impl From<Vec<Label>> for Labels {
     fn from(mut labels: Vec<Label>) -> Self {
         labels.sort();
-        Self(labels)
+        Self(labels.into())
     }
 }
 
 impl From<Labels> for Vec<Label> {
     fn from(labels: Labels) -> Self {
-        labels.0
+        labels.0.into()
     }
 }
 

@@ -43,7 +43,8 @@ impl Deref for Stack {
 
 impl From<Vec<Reservation>> for Stack {
     fn from(stack: Vec<Reservation>) -> Self {
-        Self(stack.into())
+        // All empty ones are the same.
+        if stack.is_empty() { Self::default() } else { Self(stack.into()) }
     }
 }
 

@@ -154,7 +154,15 @@ impl Free {
     /// Takes out what is given away.
     pub(super) fn take(&mut self, resources: &Resources, kinds: &mut Kinds) {
         self.owned.subtract(&kinds.amounts_where(resources, is_owned));
-        self.change(resources, Resources::subtract);
+        for resource in resources.iter_with_shares().filter(|resource| !resource.shared) {
+            let group = match resource.reservation_role() {
+                None => Some(&mut self.unreserved),
+                Some(owner) => self.reserved.get_mut(owner),
+            };
+            if let Some(group) = group {
+                group.subtract(resource);
+            }
+        }
         self.reserved.retain(|_, part| !part.is_empty());
     }
     /// Puts in what comes back.
@@ -163,25 +171,15 @@ impl Free {
             self.unreserved = resources.clone();
         } else {
             self.owned.add(&kinds.amounts_where(resources, is_owned));
-            self.change(resources, Resources::add);
+            // As whole sets, which share their entries with those of the state.
+            let unshared = resources.filter(|resource| !resource.shared);
+            self.unreserved.add_all(&unshared.unreserved());
+            for (owner, part) in unshared.reservations() {
+                self.reserved.entry(owner).and_modify(|known| known.add_all(&part)).or_insert(part);
+            }
         }
         self.has_revocable |= resources.iter().any(|resource| resource.revocable);
         self.has_refined |= resources.iter().any(Resource::is_refined);
-    }
-    fn change(&mut self, resources: &Resources, change: impl Fn(&mut Resources, &Resource)) {
-        for resource in resources.iter_with_shares().filter(|resource| !resource.shared) {
-            match resource.reservation_role() {
-                None => change(&mut self.unreserved, resource),
-                Some(owner) => match self.reserved.get_mut(owner) {
-                    Some(part) => change(part, resource),
-                    None => {
-                        let mut part = Resources::new();
-                        change(&mut part, resource);
-                        self.reserved.insert(owner.clone(), part);
-                    }
-                },
-            }
-        }
     }
 }
 

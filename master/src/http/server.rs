@@ -312,7 +312,8 @@ async fn serve(
             if is_certified {
                 request.extensions_mut().insert(Certified);
             }
-            let answer = service.answer(request, source).await?;
+            // A stream of HTTP/2 keeps the room of this future for as long as its answer lasts.
+            let answer = Box::pin(service.answer(request, source)).await?;
             Ok::<_, Infallible>(ends.last(answer, version))
         }
     });
