@@ -238,6 +238,13 @@ impl KeyTable {
         }
     }
 
+    /// Whether its number was given out, and neither that nor its name is another entry's.
+    pub(super) fn has_place_for(&self, entry: &KeyEntry) -> bool {
+        entry.number < self.next
+            && !self.by_age.contains_key(&entry.number)
+            && !self.entries.contains_key(&entry.name)
+    }
+
     /// Puts an entry in its place.
     pub(super) fn insert(&mut self, entry: KeyEntry) {
         let entry = Arc::new(entry);

@@ -48,10 +48,7 @@ proptest! {
     fn snapshots(bytes in damaged(golden("snapshot-"))) {
         bounded(|| {
             let Ok(state) = codec::thaw(std::iter::once(bytes)) else { return };
-            // Rows that contradict each other are the checksums' to keep out. What is written
-            // of them can be read, and is stable from then on.
-            let kept = codec::thaw(codec::chunks(&state.freeze())).unwrap();
-            assert_eq!(codec::thaw(codec::chunks(&kept.freeze())).unwrap(), kept);
+            assert_eq!(codec::thaw(codec::chunks(&state.freeze())).unwrap(), state);
         });
     }
 }

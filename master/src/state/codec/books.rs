@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use resources::framework::FrameworkInfo;
-use resources::id::FrameworkId;
+use resources::id::{FrameworkId, OperationId};
 use resources::opaque::Opaque;
 use resources::persistent::PersistentMap;
 use resources::role::Role;
@@ -87,6 +87,8 @@ fn framework_rows<'a>(
 #[derive(Default)]
 pub(super) struct Books {
     open: Option<(Option<u64>, Framework)>,
+    /// Operations that ended, each with the framework that is said to wait for it.
+    unacknowledged: Vec<(FrameworkId, OperationId)>,
 }
 
 impl Books {
@@ -112,7 +114,9 @@ impl Books {
                 None => return Ok(false),
             },
             Row::Unacknowledged(record) => {
+                let Some((_, framework)) = &self.open else { return Ok(false) };
                 let id = record.operation_id.clone();
+                self.unacknowledged.push((framework.id.clone(), id.clone()));
                 state.operations.insert(id, Arc::new(*record));
             }
             Row::Head(_)
@@ -186,8 +190,23 @@ impl Books {
                 Arc::make_mut(framework).operations.insert_mut(own_id, id);
             }
         }
-        Ok(())
+        match self.unacknowledged.drain(..).find(|(whose, id)| !is_awaited(state, whose, id)) {
+            Some((framework_id, id)) => {
+                let reason = format!("it does not wait for the end of operation {id}");
+                Err(Corrupt::FrameworkInconsistent { framework_id, reason })
+            }
+            None => Ok(()),
+        }
     }
+}
+
+/// Whether an operation has ended, and this framework knows it by a name.
+fn is_awaited(state: &State, framework_id: &FrameworkId, id: &OperationId) -> bool {
+    let named = || {
+        let record = state.operation(id).filter(|record| record.is_settled())?;
+        state.framework(framework_id)?.operations.get(record.own_id.as_ref()?)
+    };
+    named() == Some(id)
 }
 
 fn take_task(state: &mut State, framework: &mut Framework, task: Task) -> Result<(), Corrupt> {

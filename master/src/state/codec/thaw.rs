@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use resources::collection::Resources;
 use resources::conversion::{Fold, fold};
-use resources::id::{CheckpointId, OperationId, Seq};
+use resources::id::{AgentId, CheckpointId, OperationId, Seq};
 use resources::persistent::PersistentMap;
 use resources::quota::QuotaConfig;
 use resources::resource::Resource;
@@ -97,7 +97,7 @@ impl Reader {
             }
             Row::Settled { number, record } => {
                 self.close()?;
-                self.settled(number, *record);
+                self.settled(number, *record).ok_or(out_of_place)?;
             }
             Row::Transaction(record) => {
                 self.close()?;
@@ -105,8 +105,7 @@ impl Reader {
             }
             Row::Key(entry) => {
                 self.close()?;
-                let is_known = entry.number < self.state.keys.next();
-                is_known.then_some(()).ok_or(out_of_place)?;
+                self.state.keys.has_place_for(&entry).then_some(()).ok_or(out_of_place)?;
                 self.state.keys.insert(*entry);
             }
             row @ (Row::Framework(_)
@@ -152,6 +151,9 @@ impl Reader {
     fn gone(&mut self, row: GoneRow) -> Result<(), Corrupt> {
         self.close()?;
         self.close_gone();
+        if self.state.gone.contains_key(&row.id) {
+            return Err(twice(row.id));
+        }
         self.gone = Some((row, Vec::new()));
         Ok(())
     }
@@ -159,6 +161,11 @@ impl Reader {
     fn forgotten(&mut self, id: CheckpointId, forgotten: Forgotten) -> Result<(), Corrupt> {
         self.close()?;
         self.close_gone();
+        if self.state.forgotten.contains_key(&id)
+            || self.state.forgotten_ids.contains_key(&forgotten.agent_id)
+        {
+            return Err(twice(forgotten.agent_id));
+        }
         self.state.keep_forgotten(id, forgotten);
         Ok(())
     }
@@ -223,12 +230,17 @@ impl Reader {
         Ok(())
     }
 
-    fn settled(&mut self, number: u64, record: OperationRecord) {
+    /// None when its number is taken.
+    fn settled(&mut self, number: u64, record: OperationRecord) -> Option<()> {
+        if self.state.settled.contains_key(&number) {
+            return None;
+        }
         let id = record.operation_id.clone();
         self.state.settled.insert(number, id.clone());
         if self.state.operations.get(&id).is_none() {
             self.state.operations.insert(id, Arc::new(record));
         }
+        Some(())
     }
 
     fn transaction(&mut self, mut record: TransactionRecord) {
@@ -241,6 +253,10 @@ impl Reader {
     fn close(&mut self) -> Result<(), Corrupt> {
         let Some(open) = self.open.take() else { return Ok(()) };
         let agent = open.agent()?;
+        let State { agents, by_checkpoint, .. } = &self.state;
+        if agents.contains_key(&agent.id) || by_checkpoint.contains_key(&agent.checkpoint_id) {
+            return Err(twice(agent.id));
+        }
         for record in agent.pending.values().filter(|record| !record.is_launch()) {
             self.state.operations.insert(record.operation_id.clone(), Arc::clone(record));
         }
@@ -304,8 +320,15 @@ impl OpenAgent {
             executors: PersistentMap::default(),
         };
         for executor in executors {
+            if agent.executors.contains_key(&executor.name()) {
+                return Err(inconsistent("an executor is there twice".to_owned()));
+            }
             agent.add_executor(executor);
         }
         Ok(agent)
     }
+}
+
+fn twice(agent_id: AgentId) -> Corrupt {
+    Corrupt::Inconsistent { agent_id, reason: "it or its work directory is there twice".to_owned() }
 }
