@@ -156,6 +156,13 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
 #[tokio::test]
 async fn a_flipped_bit_in_the_last_journal_costs_only_what_is_behind_it() {
     let mut dev = Dev::start(1, 1);
+    // When a master stores the cluster's name, all of its journal goes into the database.
+    wait::until("the cluster's name is stored", DEADLINE, async || {
+        let server = dev.read("/api/v1/server").await;
+        server["cluster_id"].as_str().map(drop).ok_or_else(|| server.to_string())
+    })
+    .await
+    .unwrap();
     for role in ["before", "damaged", "behind"] {
         let mut mem = reserved("mem", 1.0);
         mem["reservations"][0]["role"] = role.into();
