@@ -232,6 +232,27 @@ impl Client {
         serde_json::from_str(&text).map_err(|error| format!("{address}: {error}"))
     }
 
+    /// Reads the answer to a GET, or to the POST of `call`, in the media type `accept`, and keeps
+    /// nothing of it. Gives its bytes.
+    ///
+    /// # Errors
+    /// Says what came instead of a 200 with its whole body.
+    pub async fn drain(
+        &self,
+        (address, path): (&str, &str),
+        call: Option<&Value>,
+        accept: &str,
+    ) -> reqwest::Result<usize> {
+        let url = self.url(address, path);
+        let request = call.map_or_else(|| self.http.get(&url), |it| self.http.post(&url).json(it));
+        let request = self.authorised(request.header("accept", accept)).timeout(ENDLESS);
+        let (mut response, mut bytes) = (request.send().await?.error_for_status()?, 0);
+        while let Some(chunk) = response.chunk().await? {
+            bytes += chunk.len();
+        }
+        Ok(bytes)
+    }
+
     /// POST of `body` to any other `path` at `address`.
     pub async fn send(&self, address: &str, path: &str, body: &Value) -> Outcome {
         self.post(&self.url(address, path), body, None).await

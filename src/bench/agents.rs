@@ -1,6 +1,7 @@
 //! `holdfast bench agents`: many emulated agents on a local cluster. Measures how fast they
-//! register, what the leader needs for them, their reservations and their tasks, and how fast all
-//! come back after a change of leader while an operator goes on. Next: `bench/swarm.rs`.
+//! register, what the leader needs for them, their reservations and their tasks, how fast it tells
+//! of them, and how fast all come back after a change of leader while an operator goes on. Next:
+//! `bench/swarm.rs`.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -9,6 +10,7 @@ use chaos::client::Client;
 use chaos::cluster::{Cluster, Member};
 use chaos::process::Signal;
 use chaos::{observe, wait};
+use serde_json::json;
 
 use super::load::{self, Storm, Tasks};
 use super::swarm::Swarm;
@@ -151,6 +153,7 @@ impl Bench {
         let sum = ids.len() * self.tasks;
         say(&format!("{sum} tasks run after {:.2} s", begin.elapsed().as_secs_f64()))?;
         self.tell_memory(leader, &mut kilobytes, sum, "task")?;
+        self.read_state(leader).await?;
 
         self.change_leader(leader, &mut swarm, &ids).await?;
         swarm.end().await;
@@ -165,6 +168,23 @@ impl Bench {
             Tasks::subscribe(&self.client, address).await.map(|tasks| (leader, tasks))
         });
         waited.await.map_err(|error| format!("{error:#}"))
+    }
+
+    /// How long the leader takes to tell everything, in each form.
+    async fn read_state(&self, leader: usize) -> Result<(), String> {
+        let (address, call) = (&self.cluster.masters()[leader], json!({"type": "GET_STATE"}));
+        for (name, path, call, accept) in [
+            ("/state", "/state", None, "application/json"),
+            ("GET_STATE as JSON", "/api/v1", Some(&call), "application/json"),
+            ("GET_STATE as protobuf", "/api/v1", Some(&call), "application/x-protobuf"),
+        ] {
+            let (before, begin) = (self.resident(leader)?, Instant::now());
+            let read = self.client.drain((address, path), call, accept).await;
+            let size = read.map_err(|error| format!("{name}: {error}"))? >> 20;
+            let (took, more) = (begin.elapsed(), self.resident(leader)?.saturating_sub(before));
+            say(&format!("{name}: {size} MiB in {took:.2?}, {more} KiB more resident after it"))?;
+        }
+        Ok(())
     }
 
     /// Kills the leader, and measures how all agents come back and an operator's calls meanwhile.

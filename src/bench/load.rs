@@ -54,12 +54,13 @@ pub(super) async fn reservations(
     agents: &[String],
     each: usize,
 ) -> Result<(), String> {
-    let all: Vec<Value> = agents
+    let mut all = agents
         .iter()
         .flat_map(|id| (0..each).map(move |number| reserve(id, &number.to_string())))
-        .collect();
+        .peekable();
     let mut calls = JoinSet::new();
-    for operations in all.chunks(OPERATIONS) {
+    while all.peek().is_some() {
+        let operations: Vec<Value> = all.by_ref().take(OPERATIONS).collect();
         if calls.len() >= IN_FLIGHT {
             joined(calls.join_next().await)?;
         }
@@ -271,7 +272,10 @@ impl Progress {
         match event["type"].as_str().unwrap_or_default() {
             "OFFERS" => {
                 let offers = event["offers"]["offers"].as_array().into_iter().flatten();
-                self.offers.extend(offers.cloned());
+                // Of tens of thousands that wait, no more than what an ACCEPT names.
+                let names =
+                    |offer: &Value| json!({"id": offer["id"], "agent_id": offer["agent_id"]});
+                self.offers.extend(offers.map(names));
                 Ok(None)
             }
             "UPDATE" => {
