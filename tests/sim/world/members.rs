@@ -3,11 +3,15 @@
 
 use std::time::Duration;
 
+use hyper::Method;
+use master::machine::Replica;
 use raft::Role;
 use resources::id::MasterId;
+use serde_json::json;
 
 use super::World;
-use crate::master::{Running, name, peer_address};
+use crate::master::{Running, name, peer_address, public_address};
+use crate::wire::{Ask, send};
 
 /// How long an answer is waited for.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -29,9 +33,11 @@ impl World {
         }
     }
 
-    /// Whether every change of members has come to its end.
-    pub(super) const fn is_settled(&self) -> bool {
+    /// Whether every change of members has come to its end, and has that on record.
+    pub(super) fn is_settled(&self) -> bool {
+        let is_idle = |it: &Replica| it.state().member_operations_pending().next().is_none();
         self.replacing.is_none()
+            && self.running.lock().values().all(|it| it.master.node().read(is_idle))
     }
 
     /// Asks for the change until it is made; then the old machine goes for ever.
@@ -50,10 +56,10 @@ impl World {
             self.retire(&name(old));
         } else if asked_at.is_none_or(|at| now >= at + PATIENCE) {
             self.replacing = Some(Replacing { old, new, asked_at: Some(now) });
-            runtime.spawn(async move {
-                let address = peer_address(new);
-                let _changed = master.node().replace(MasterId(old), MasterId(new), &address).await;
-            });
+            let body = json!({"old": old, "new": new, "peer": peer_address(new)}).to_string();
+            let path = "/api/v1/servers/replace".to_owned();
+            let ask = Ask { method: Method::POST, path, key: None, body };
+            runtime.spawn(async move { send(&public_address(leader), &ask, PATIENCE).await });
         }
     }
 }
