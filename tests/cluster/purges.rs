@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{DEADLINE, Dev, ROLE, assert_success, operator_call, reserved, volume};
 use crate::operator::Operator;
+use crate::scheduler::Framework;
 
 async fn until(dev: &Dev, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let look = async || {
@@ -84,6 +85,11 @@ async fn s01_thousands_of_things_on_one_agent_come_and_go() {
     let volumes: Vec<Value> =
         (0..2_000).map(|n| labelled(volume(&format!("v{n}"), 1.0), n)).collect();
     let agent = dev.agent_id(0).await;
+    // Each call has to take what it needs from one of them, and the next one is offered the rest.
+    let mut frameworks = Vec::new();
+    for number in 0..100 {
+        frameworks.push(Framework::subscribe(&dev, &format!("other-{number}")).await);
+    }
     for (kind, all) in [("RESERVE_RESOURCES", disks), ("CREATE_VOLUMES", volumes)] {
         for some in all.chunks(100) {
             let call = operator_call(&agent, kind, some);
