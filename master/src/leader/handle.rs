@@ -94,6 +94,7 @@ pub(super) struct Shared {
     pub(super) clock: Clock,
     pub(super) node: Node<Replica>,
     pub(super) inbox: mpsc::Sender<Inbox>,
+    pub(super) agents_inbox: mpsc::Sender<Inbox>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) sessions: watch::Receiver<SessionViews>,
     pub(super) counts: watch::Receiver<Arc<Counts>>,
@@ -352,10 +353,10 @@ impl Handle {
         let (sender, receiver) = mpsc::channel(OUTBOX_MESSAGES_MAX);
         let is_over = CancellationToken::new();
         let guard = is_over.clone().drop_guard();
-        let session = Session { inbox: self.shared.inbox.clone(), session_id, is_over };
+        let session = Session { inbox: self.shared.agents_inbox.clone(), session_id, is_over };
         let reader = Box::pin(read(session));
         let opening = Opening { session_id, principal, address, sender, guard, reader };
-        self.shared.inbox.send(Inbox::Open(Box::new(opening))).await.ok()?;
+        self.shared.agents_inbox.send(Inbox::Open(Box::new(opening))).await.ok()?;
         Some(receiver)
     }
 

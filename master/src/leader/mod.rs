@@ -103,6 +103,9 @@ use crate::machine::Replica;
 const TICK: Duration = Duration::from_millis(100);
 /// Messages that the core takes in at once, so that the apply lock is held shortly.
 const DRAINED_MESSAGES_MAX: usize = 1_024;
+/// Messages of agents beside them: a call takes a few turns, and is not to wait for a whole herd.
+const DRAINED_OF_AGENTS_MAX: usize = 128;
+
 /// Turns left to other tasks before a batch is closed: larger batches, fewer fsyncs.
 const GATHERING_TURNS: usize = 2;
 
@@ -153,6 +156,8 @@ pub struct Leader {
     is_cluster_id_stored: bool,
     sessions_revision: u64,
     inbox: mpsc::Receiver<Inbox>,
+    /// Apart, because agents wait for room where calls are refused: they would leave them none.
+    agents_inbox: mpsc::Receiver<Inbox>,
     jobs: JoinSet<Job>,
     readers: JoinSet<SessionId>,
     /// Each ends when its scheduler's stream does.
@@ -179,6 +184,7 @@ impl Leader {
     #[must_use]
     pub fn start(node: Node<Replica>, config: Config) -> Handle {
         let (inbox_sender, inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
+        let (agents_sender, agents_inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
         let (leadership, leadership_receiver) = watch::channel(Leadership::Unknown);
         let (sessions, sessions_receiver) = watch::channel(SessionViews::default());
         let (counts, counts_receiver) = watch::channel(Arc::default());
@@ -203,6 +209,7 @@ impl Leader {
             is_cluster_id_stored: false,
             sessions_revision: 0,
             inbox,
+            agents_inbox,
             jobs: JoinSet::new(),
             readers: JoinSet::new(),
             watchers: JoinSet::new(),
@@ -218,6 +225,7 @@ impl Leader {
             clock,
             node,
             inbox: inbox_sender,
+            agents_inbox: agents_sender,
             leadership: leadership_receiver,
             sessions: sessions_receiver,
             counts: counts_receiver,
@@ -253,6 +261,7 @@ impl Leader {
                     let Some(message) = message else { break };
                     self.take_in(message, &mut events);
                 }
+                Some(message) = self.agents_inbox.recv() => self.take_in(message, &mut events),
                 _ = ticks.tick() => self.ticked(&mut events),
                 // A new leader goes on as soon as nothing else waits.
                 () = tokio::task::yield_now(), if self.core.is_rebuilding() => {}
@@ -266,6 +275,7 @@ impl Leader {
     /// Takes in whatever else is there, and leaves a little time for more: a batch costs one
     /// fsync, however many commands are in it.
     async fn gather(&mut self, events: &mut Vec<Event>) {
+        let mut of_agents = 0;
         for turn in 0..=GATHERING_TURNS {
             while let Some(applied) = self.sink.as_mut().and_then(|sink| sink.try_recv().ok()) {
                 events.push(noted(applied, self.core.term()));
@@ -276,6 +286,12 @@ impl Leader {
             while events.len() < DRAINED_MESSAGES_MAX
                 && let Ok(message) = self.inbox.try_recv()
             {
+                self.take_in(message, events);
+            }
+            while of_agents < DRAINED_OF_AGENTS_MAX
+                && let Ok(message) = self.agents_inbox.try_recv()
+            {
+                of_agents += 1;
                 self.take_in(message, events);
             }
             if turn < GATHERING_TURNS {

@@ -137,7 +137,8 @@ impl Leader {
             Leadership::Following { .. } | Leadership::Unknown => false,
         });
         self.inbox.close();
-        while let Ok(message) = self.inbox.try_recv() {
+        self.agents_inbox.close();
+        while let Ok(message) = self.inbox.try_recv().or_else(|_| self.agents_inbox.try_recv()) {
             self.take_in(message, &mut events);
         }
         self.act(events).await;
