@@ -10,12 +10,12 @@ use chaos::client::{Client, Outcome};
 use chaos::scheduler::{Subscribed, Subscription};
 use chaos::wait;
 use serde_json::{Value, json};
+use tokio::runtime::Builder;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Role of all reservations and tasks.
-const ROLE: &str = "bench";
+use super::calls::{ROLE, Reservation, Verb};
 
 /// Operations in one transaction, below the limit of the masters.
 const OPERATIONS: usize = 500;
@@ -39,12 +39,9 @@ fn scalar(name: &str, value: f64) -> Value {
     json!({"name": name, "type": "SCALAR", "scalar": {"value": value}})
 }
 
-/// RESERVE of one MB of disk under a label of its own.
-pub(super) fn reserve(agent_id: &str, label: &str) -> Value {
-    let mut disk = scalar("disk", 1.0);
-    disk["reservations"] = json!([{"type": "DYNAMIC", "role": ROLE, "principal": ROLE,
-        "labels": {"labels": [{"key": ROLE, "value": label}]}}]);
-    json!({"agent_id": {"value": agent_id}, "type": "RESERVE", "reserve": {"resources": [disk]}})
+/// A reservation under a label of its own.
+fn labelled(agent_id: &str, label: String) -> Reservation {
+    Reservation { agent_id: agent_id.to_owned(), label: Some(label), principal: Some(ROLE.into()) }
 }
 
 /// Reserves `each` times on every agent.
@@ -56,7 +53,8 @@ pub(super) async fn reservations(
 ) -> Result<(), String> {
     let mut all = agents
         .iter()
-        .flat_map(|id| (0..each).map(move |number| reserve(id, &number.to_string())))
+        .flat_map(|id| (0..each).map(move |number| labelled(id, number.to_string())))
+        .map(|reservation| reservation.member(Verb::Reserve))
         .peekable();
     let mut calls = JoinSet::new();
     while all.peek().is_some() {
@@ -66,7 +64,9 @@ pub(super) async fn reservations(
         }
         let (client, masters) = (client.clone(), masters.to_vec());
         let body = json!({"operations": operations});
-        calls.spawn(async move { transact(&client, &masters, &body).await });
+        calls.spawn(async move {
+            commit(&client, (&masters, &masters[0]), "/api/v1/transaction", &body).await.map(drop)
+        });
     }
     while let Some(ended) = calls.join_next().await {
         joined(Some(ended))?;
@@ -80,19 +80,20 @@ fn joined(ended: Option<Ended>) -> Result<(), String> {
     ended.map_or(Ok(()), |ended| ended.map_err(|error| error.to_string())?)
 }
 
-/// Makes a transaction at whoever leads, under a key, until there is an answer: a busy cluster may
-/// be without a leader for a while, and a leader may die with the call.
-pub(super) async fn transact(
+/// Makes a call at whoever leads, under a key, until there is an answer: a busy cluster may be
+/// without a leader for a while, and a leader may die with the call. Gives who answered.
+async fn commit(
     client: &Client,
-    masters: &[String],
+    (masters, first): (&[String], &str),
+    path: &str,
     body: &Value,
-) -> Result<(), String> {
+) -> Result<String, String> {
     let begin = Instant::now();
     let number = KEYS.fetch_add(1, Ordering::Relaxed);
     let key = format!("bench-{}-{number}", std::process::id());
-    let mut target = masters[0].clone();
+    let mut target = first.to_owned();
     for attempt in 1.. {
-        let answer = client.send_keyed(&target, "/api/v1/transaction", &key, body).await;
+        let answer = client.send_keyed(&target, path, &key, body).await;
         let next = || masters[attempt % masters.len()].clone();
         match answer {
             Outcome::Accepted => break,
@@ -104,10 +105,10 @@ pub(super) async fn transact(
                 target = next();
                 wait::pause().await;
             }
-            other => return Err(format!("a transaction: {other:?}")),
+            other => return Err(format!("{path}: {other:?}")),
         }
     }
-    Ok(())
+    Ok(target)
 }
 
 /// Time between two calls of an operator during a storm, whatever became of those before.
@@ -126,11 +127,18 @@ pub(super) struct Storm {
 }
 
 impl Storm {
-    /// Begins to reserve on one agent after the other.
+    /// Begins to reserve on one agent after the other: on a thread and on connections of its own,
+    /// or its calls would wait behind the emulated agents of this process.
     pub(super) fn start(client: &Client, masters: &[String], ids: &[String]) -> Self {
         let (stop, stopped) = watch::channel(false);
-        let calls = reserve_on(client.clone(), masters.to_vec(), ids.to_vec(), stopped);
-        Self { calls: tokio::spawn(calls), stop }
+        let (client, masters, ids) = (client.within(SILENCE_MAX), masters.to_vec(), ids.to_vec());
+        let calls = tokio::task::spawn_blocking(move || {
+            let client = client.map_err(|error| format!("{error:#}"))?;
+            let runtime = Builder::new_current_thread().enable_all().build();
+            let runtime = runtime.map_err(|error| error.to_string())?;
+            runtime.block_on(reserve_on(client, masters, ids, stopped))
+        });
+        Self { calls, stop }
     }
 
     /// Ends it; every call that was made, with its time from the beginning.
@@ -151,7 +159,9 @@ async fn reserve_on(
     let mut calls: JoinSet<Result<Call, String>> = JoinSet::new();
     let mut number = 0;
     let mut done = Vec::new();
-    while !*stopped.borrow() {
+    let leader = watch::Sender::new(masters[0].clone());
+    // Also ends when the bench has failed and nobody is left to say so.
+    while matches!(stopped.has_changed(), Ok(false)) {
         ticks.tick().await;
         while let Some(call) = calls.try_join_next() {
             done.push(call.map_err(|error| error.to_string())??);
@@ -160,12 +170,13 @@ async fn reserve_on(
             continue;
         }
         let id = &ids[number * 7919 % ids.len()];
-        let body = json!({"operations": [reserve(id, &format!("storm-{number}"))]});
-        let (client, masters) = (client.clone(), masters.clone());
+        let body = labelled(id, format!("storm-{number}")).call(Verb::Reserve);
+        let (client, masters, leader) = (client.clone(), masters.clone(), leader.clone());
         number += 1;
         calls.spawn(async move {
             let begun = begin.elapsed();
-            transact(&client, &masters, &body).await?;
+            let known = leader.borrow().clone();
+            leader.send_replace(commit(&client, (&masters, &known), "/api/v1", &body).await?);
             Ok((begun, begin.elapsed().saturating_sub(begun)))
         });
     }
