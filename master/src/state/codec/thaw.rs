@@ -11,6 +11,9 @@ use resources::persistent::PersistentMap;
 use resources::quota::QuotaConfig;
 use resources::resource::Resource;
 use resources::trie::Trie;
+use rmp_serde::Deserializer;
+use rmp_serde::decode::Error::InvalidMarkerRead;
+use serde::Deserialize as _;
 
 use super::books::Books;
 use super::{AgentRow, Corrupt, GoneRow, Head, Row, VERSION, terms};
@@ -31,13 +34,7 @@ use crate::state::{LEVEL, State};
 pub fn thaw(chunks: impl Iterator<Item = Vec<u8>>) -> Result<State, Corrupt> {
     let mut reader = Reader::default();
     for chunk in chunks {
-        let mut bytes = chunk.as_slice();
-        while !bytes.is_empty() {
-            let row: Row = rmp_serde::from_read(&mut bytes).map_err(|error| {
-                Corrupt::Undecodable { row: reader.rows, reason: error.to_string() }
-            })?;
-            reader.take(row)?;
-        }
+        reader.take_all(chunk)?;
     }
     match reader.said {
         Some(said) if said + 1 == reader.rows => Ok(reader.state),
@@ -65,6 +62,25 @@ struct OpenAgent {
 }
 
 impl Reader {
+    /// The rows of a chunk, by the decoder that reads log entries: one that could tell where it
+    /// stands would be a second copy of megabytes of code. So a nil marks the end.
+    fn take_all(&mut self, mut chunk: Vec<u8>) -> Result<(), Corrupt> {
+        const NIL: u8 = 0xc0;
+        chunk.push(NIL);
+        let mut decoder = Deserializer::from_read_ref(chunk.as_slice());
+        let mut next = |row| {
+            let decoded = Option::<Row>::deserialize(&mut decoder);
+            decoded.map_err(|error| Corrupt::Undecodable { row, reason: error.to_string() })
+        };
+        while let Some(row) = next(self.rows)? {
+            self.take(row)?;
+        }
+        match <()>::deserialize(&mut decoder) {
+            Err(InvalidMarkerRead(_)) => Ok(()),
+            Ok(()) | Err(_) => Err(Corrupt::OutOfPlace { row: self.rows }),
+        }
+    }
+
     #[expect(clippy::too_many_lines, reason = "an arm for each kind of row")]
     fn take(&mut self, row: Row) -> Result<(), Corrupt> {
         let out_of_place = Corrupt::OutOfPlace { row: self.rows };
