@@ -64,7 +64,7 @@ impl Swarm {
                     seen[number].registrations.fetch_add(1, Ordering::Release);
                 }
                 // The others belong to agents with a disk.
-                Told::Lost | Told::Fenced(_) | Told::Ended(_) => {}
+                Told::Lost | Told::Fenced(_) | Told::Ended(_) | Told::Reported(_) => {}
             };
             agents.spawn(agent::emulate(Arc::clone(&config), place, tell, stop.subscribe()));
         }

@@ -26,6 +26,8 @@ pub(crate) struct Removal {
 struct AgentNotes {
     fence: Option<Fence>,
     ended: BTreeMap<Seq, OperationId>,
+    /// The last order that it has reported.
+    reported: Option<Seq>,
     /// Whether an old copy stands in its place.
     is_restored: bool,
 }
@@ -65,6 +67,13 @@ impl Notes {
             Told::Registered | Told::Lost => Ok(()),
             Told::Fenced(fence) => self.fence_never_falls(agent, fence),
             Told::Ended(end) => self.order_ends_once(agent, end),
+            Told::Reported(upto) => {
+                let notes = self.agents.entry(agent).or_default();
+                if !notes.is_restored {
+                    notes.reported = Some(upto);
+                }
+                Ok(())
+            }
         };
         if let Err(broken) = outcome {
             self.broken.get_or_insert(broken);
@@ -94,6 +103,7 @@ impl Notes {
             return Self::nothing_new_on_an_old_disk(agent, notes, &end);
         }
         Self::whom_it_obeys_is_on_disk(agent, notes, &end)?;
+        Self::stored_before_it_is_reported(agent, notes, &end)?;
         let known = notes.ended.insert(end.seq, end.operation_id.clone());
         match known {
             None => Ok(()),
@@ -119,6 +129,19 @@ impl Notes {
             return Err(format!("agent {agent} carried out {id}, and stored term {stored}"));
         }
         Ok(())
+    }
+
+    /// An agent reports only what is on its disk: after a power cut in between, the masters would
+    /// offer what it does not hold.
+    fn stored_before_it_is_reported(
+        agent: u64,
+        notes: &AgentNotes,
+        end: &Settled,
+    ) -> Result<(), Broken> {
+        match notes.reported >= Some(end.seq) {
+            true => Err(format!("agent {agent} reported order {} before it was stored", end.seq)),
+            false => Ok(()),
+        }
     }
 
     /// No order runs on another disk than the one it was made for (architecture §4, *Regressed*).

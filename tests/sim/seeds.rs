@@ -34,9 +34,14 @@ impl Ended {
         let told: Vec<&str> =
             self.output.lines().filter(|line| !line.starts_with("trace ")).collect();
         let broken = told.iter().find(|line| line.contains("broken: ")).copied();
-        // A panic somewhere else: its last words.
-        let why =
-            broken.map_or_else(|| told[told.len().saturating_sub(12)..].join("\n"), str::to_owned);
+        // A panic somewhere else: the first one, of which the others follow.
+        let from_panic = told.iter().skip_while(|line| !line.contains("panicked at"));
+        let panic: Vec<&str> = from_panic.take(2).copied().collect();
+        let why = match (broken, &panic[..]) {
+            (Some(broken), _) => broken.to_owned(),
+            (None, [place, words]) => format!("{words}\n  {place}"),
+            (None, _) => told.join("\n"),
+        };
         format!("seed {}: {why}\n  again: {}", self.seed, again(self.seed))
     }
 }

@@ -13,8 +13,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use resources::id::{CheckpointId, TaskId};
-use resources::message::{AgentInfo, Fence, MasterMessage, Settled};
+use resources::id::{CheckpointId, Seq, TaskId};
+use resources::message::{AgentInfo, AgentMessage, Fence, MasterMessage, Settled};
 use resources::opaque::Opaque;
 use resources::task::{ExecutorName, StatusSource, TaskState, TaskStatus};
 use resources::time::Timestamp;
@@ -45,6 +45,8 @@ pub enum Told {
     Fenced(Fence),
     /// The end of this order is on its disk.
     Ended(Settled),
+    /// It has told a master that all orders up to this one have ended.
+    Reported(Seq),
 }
 
 /// What tells an emulated agent from the others.
@@ -250,6 +252,9 @@ impl<T: Fn(Told) + Send> Desk<T> {
             Action::Volumes(step) => self.change_volumes(step),
             Action::Send(message) => {
                 let Some(stream) = &self.stream else { return };
+                if let AgentMessage::Report { upto, .. } = message {
+                    (self.tell)(Told::Reported(upto));
+                }
                 if stream.outbox.try_send(message).is_err() {
                     warn!("an emulated agent is not listened to");
                     self.leave();
