@@ -281,8 +281,10 @@ impl Operator {
         let text = answer.text();
         // Nobody waits for the agent any more, or its disk is another one for a while.
         let is_away = ["No agent found", "is at order"].iter().any(|part| text.contains(part));
+        // An old disk knows another directory for a volume that was made again since.
+        let is_mislaid = self.shared.disks_are_restored && text.contains("is unavailable");
         let is_contended = changes.iter().any(|(_, change)| change.is_contended());
-        if is_away || (answer.status == StatusCode::CONFLICT && is_contended) {
+        if is_away || is_mislaid || (answer.status == StatusCode::CONFLICT && is_contended) {
             return Ok(());
         }
         if let [(place, Change::Destroy)] = changes
