@@ -165,11 +165,10 @@ for round in $(seq "$rounds"); do
     if wants P2; then reserve P2 64; etcd_load P2 put 64 8; fi
     if wants P4; then reserve P4 1; etcd_load P4 put 1 1; fi
     if wants P3; then
-        many="--reservations 1750"
-        for kept in "" "$many"; do
-            name=P3.empty; [ -n "$kept" ] && name=P3.full
-            # shellcheck disable=SC2086 # two words or none
-            bench reserve --clients 64 --agents 2 --seconds "$seconds" $kept |
+        # Whoever goes second pays for the snapshots of the first, so they take turns.
+        for kept in $((round % 2 * 1750)) $((1750 - round % 2 * 1750)); do
+            name=P3.empty; [ "$kept" = 0 ] || name=P3.full
+            bench reserve --clients 64 --agents 2 --seconds "$seconds" --reservations "$kept" |
                 take $name .rate=operations_per_second .errors=errors
         done
     fi
