@@ -15,7 +15,7 @@ use futures::StreamExt as _;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::metadata::{Ascii, MetadataValue};
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 use tracing::debug;
@@ -129,7 +129,10 @@ impl Attempt<'_> {
         let incoming = match timeout(patience.answer, client.session(request)).await {
             Err(_) => return End::Lost("no answer".to_owned()),
             Ok(Err(status)) => return ended(&status),
-            Ok(Ok(response)) => response.into_inner(),
+            Ok(Ok(response)) => {
+                seeker.offered(turn(response.metadata()));
+                response.into_inner()
+            }
         };
         let (signals, signals_rx) = mpsc::unbounded_channel();
         self.driver.opened(Stream { id: self.id, outbox, signals }).await;
@@ -192,6 +195,12 @@ impl Attempt<'_> {
             }
         }
     }
+}
+
+/// How long a master wants this agent to let others pass, should the session be lost.
+fn turn(metadata: &MetadataMap) -> Duration {
+    let told = metadata.get("holdfast-return-after-ms");
+    Duration::from_millis(told.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0))
 }
 
 /// What a gRPC status says about the master.

@@ -91,9 +91,7 @@ pub(crate) async fn start_node(config: &Config, world: World) -> Result<Node<Rep
 
 /// Everything that is served on the public port.
 pub(crate) fn service(handle: &Handle, config: &Arc<Config>) -> Service {
-    let (authenticator, authorizer) = (config.authenticator.clone(), config.authorizer.clone());
-    let certifies_agents = config.identities.certifies_agents;
-    let agents = grpc::service(handle.clone(), authenticator, authorizer, certifies_agents);
+    let agents = grpc::service(handle.clone(), config);
     Service::new(Arc::new(App::new(handle.clone(), Arc::clone(config))), agents)
 }
 

@@ -2,7 +2,10 @@
 //! not decide anything about what is said. Next: `http/mod.rs`, which serves it on the public
 //! listener.
 
+mod queue;
+
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::convert::agent::master_to_wire;
@@ -17,7 +20,9 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
+use self::queue::Queue;
 use crate::auth::{Authenticator, Authorizer};
+use crate::config::Config;
 use crate::http::Certified;
 use crate::leader::{Fenced, Handle, Leadership, Session};
 use crate::state::command::SourceAddr;
@@ -29,15 +34,20 @@ const ELECTION_TIME_MAX: Duration = Duration::from_millis(250);
 /// Metadata that names the leader to who asked another master.
 pub(crate) const LEADER: &str = "holdfast-leader";
 
+/// Metadata that tells an agent how many milliseconds to wait when it has lost this session.
+const RETURN_AFTER: &str = "holdfast-return-after-ms";
+
 /// The service that agents open their sessions on.
 #[must_use]
-pub(crate) fn service(
-    handle: Handle,
-    authenticator: Authenticator,
-    authorizer: Authorizer,
-    wants_certificates: bool,
-) -> AgentServiceServer<Agents> {
-    AgentServiceServer::new(Agents { handle, authenticator, authorizer, wants_certificates })
+pub(crate) fn service(handle: Handle, config: &Config) -> AgentServiceServer<Agents> {
+    let agents = Agents {
+        handle,
+        authenticator: config.authenticator.clone(),
+        authorizer: config.authorizer.clone(),
+        wants_certificates: config.identities.certifies_agents,
+        queue: Queue::new(config.agent_ping_timeout),
+    };
+    AgentServiceServer::new(agents)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
@@ -48,6 +58,7 @@ pub(crate) struct Agents {
     authenticator: Authenticator,
     authorizer: Authorizer,
     wants_certificates: bool,
+    queue: Arc<Queue>,
 }
 
 impl Agents {
@@ -95,16 +106,24 @@ impl AgentService for Agents {
         let (forbid, forbidden) = oneshot::channel();
         let door = Door { principal: principal.clone(), authorizer: self.authorizer.clone() };
         let inbound = request.into_inner();
+        let place = self.queue.join();
+        let wait_ms = place.wait_ms();
+        let reader = |session| async move {
+            let _place = place;
+            read(inbound, session, door, forbid).await;
+        };
         let outbound = self
             .handle
-            .open_session(principal, address, |session| read(inbound, session, door, forbid))
+            .open_session(principal, address, reader)
             .await
             .ok_or_else(|| Status::unavailable("this master is stopping"))?;
         let envelopes = ReceiverStream::new(outbound)
             .map(|fenced: Fenced| Ok(master_to_wire(&fenced.0, &fenced.1)));
         // A stream that the lists forbid ends with the reason.
         let reason = futures::stream::once(forbidden).filter_map(Result::ok).map(Err);
-        Ok(Response::new(Box::pin(envelopes.chain(reason))))
+        let mut response = Response::<Self::SessionStream>::new(Box::pin(envelopes.chain(reason)));
+        response.metadata_mut().insert(RETURN_AFTER, wait_ms.into());
+        Ok(response)
     }
 }
 

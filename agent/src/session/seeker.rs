@@ -1,12 +1,12 @@
 //! Whom to ask for a session next, how soon, and how long to wait for the answer. Knows
 //! addresses and how attempts ended; opens nothing itself. Next: `http.rs`.
 //!
-//! After a loss every master is asked once without a pause. Then one master after the other is
-//! asked every 10 to 30 ms: an election by a reset takes about that long, and any follower of
-//! the new leader names it. Masters that cannot be reached do not count: the next one is asked
-//! at once, and each at most once a pause. After 2 s of it the pauses grow to 500 ms: no
-//! election is near, and many agents ask. All pauses are random in part, so that agents which
-//! lost one master do not come back as one.
+//! After a loss the agent waits for the turn that it was told, and every master is asked once
+//! without a pause. Then one master after the other is asked every 10 to 30 ms: an election by a
+//! reset takes about that long, and any follower of the new leader names it. Masters that cannot be
+//! reached do not count: the next one is asked at once, and each at most once a pause. After 2 s of
+//! it the pauses grow to 500 ms: no election is near, and many agents ask. All pauses are random in
+//! part, so that agents which lost one master do not come back as one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -77,6 +77,8 @@ pub(super) struct Seeker {
     named: Option<Address>,
     /// The master of the last session.
     last: Option<Address>,
+    /// How long others go first when that session is lost.
+    turn: Duration,
     hints_followed: usize,
     /// When the search began; none while there is a session.
     since: Option<Instant>,
@@ -103,6 +105,7 @@ impl Seeker {
             hint: None,
             named: None,
             last: None,
+            turn: Duration::ZERO,
             hints_followed: 0,
             since: None,
             failures: 0,
@@ -134,6 +137,11 @@ impl Seeker {
         let is_new_leader = self.named.is_some() && self.named != self.last;
         let answer_min = if is_new_leader { ANSWER_NAMED_MIN } else { ANSWER_MIN };
         Patience { connect: grown(CONNECT_MIN, CONNECT_MAX), answer: grown(answer_min, ANSWER_MAX) }
+    }
+
+    /// A master has opened a session, with the turn for after its loss.
+    pub(super) const fn offered(&mut self, turn: Duration) {
+        self.turn = turn;
     }
 
     /// The search is over: this master leads.
@@ -223,6 +231,9 @@ impl Seeker {
         let is_early = self.is_first && now.duration_since(since) < FAST_FOR;
         if was_registered || (self.failures >= self.round() && !is_early) {
             self.tell(target, reason);
+        }
+        if was_registered && !self.turn.is_zero() {
+            return self.turn;
         }
         if self.failures < self.round() {
             return Duration::ZERO;
@@ -405,5 +416,16 @@ mod tests {
         assert!(pause() <= PAUSE_REFUSED_MIN);
         let last = (0..20).map(|_| pause()).max().unwrap();
         assert!((PAUSE_REFUSED_MAX / 2..=PAUSE_REFUSED_MAX).contains(&last), "{last:?}");
+    }
+
+    #[test]
+    fn a_lost_session_waits_for_its_turn_once() {
+        let masters: Vec<Address> = ["a:1", "b:1", "c:1"].map(|it| it.parse().unwrap()).into();
+        let (mut seeker, turn) = (Seeker::new(masters.clone(), 1), Duration::from_secs(7));
+        seeker.offered(turn);
+        seeker.registered(&masters[0], "c-S0");
+        let pauses =
+            [0, 1].map(|at| seeker.next(&masters[at], End::Lost(String::new()), Instant::now()));
+        assert_eq!(pauses, [Ok(turn), Ok(Duration::ZERO)]);
     }
 }
