@@ -28,6 +28,8 @@ pub(crate) enum Fault {
     MasterKilled,
     /// The power of all masters fails at once.
     AllMastersDark,
+    /// That of all but one: what it was asked last stays in its log alone. Only where faults last.
+    FollowersDark,
     /// A master and its peers do not hear each other.
     MasterAlone,
     /// A master hears its peers, and they do not hear it.
@@ -132,7 +134,7 @@ impl Climate {
             faults.extend([Fault::Rumours; 3]);
         }
         let often = random.random_range(100..1_200);
-        Self {
+        let mut climate = Self {
             size: Size {
                 masters: 3,
                 agents: random.random_range(1..=3),
@@ -144,6 +146,12 @@ impl Climate {
             faults,
             ambush,
             is_short_of_room: random.random_bool(0.5) || matches!(ambush, Some(Ambush::Report)),
+        };
+        // Some faults outlast the time for which a master keeps a caller waiting.
+        if random.random_ratio(1, 16) {
+            climate.faults.extend([Fault::FollowersDark; 4]);
+            (climate.lasts, climate.each_ms) = (climate.lasts * 2, 5_500..7_000);
         }
+        climate
     }
 }

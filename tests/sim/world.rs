@@ -210,6 +210,7 @@ impl World {
             self.go_on_replacing();
             still = if have_ended && self.is_quiet() { still + 1 } else { 0 };
             if self.elapsed() > deadline {
+                self.note_masters();
                 return Err(format!("nothing is quiet {CALM:?} after the last fault"));
             }
         }
@@ -241,6 +242,16 @@ impl World {
         }
         end.push(format!("end {:?}", self.sim.elapsed()));
         Ok(())
+    }
+
+    /// Where each master stands, for whoever has to find out why.
+    fn note_masters(&mut self) {
+        for (id, running) in self.running.lock().iter() {
+            let node = running.master.node();
+            let change = node.freeze().1.member_operations().next_back().cloned();
+            let (status, members) = (node.status(), node.membership());
+            self.trace.push(format!("m{id} {status:?} {members:?} {change:?}"));
+        }
     }
 
     fn note(&mut self, event: &str) {

@@ -59,6 +59,7 @@ impl World {
                 let all: Vec<String> = self.masters.keys().map(|id| master::name(*id)).collect();
                 all.iter().for_each(|machine| self.power_off(machine, until));
             }
+            Fault::FollowersDark => self.peers(id).iter().for_each(|it| self.power_off(it, until)),
             Fault::MasterAlone => self.part_from(&machine, &self.peers(id), (true, true), until),
             Fault::MasterMute => self.part_from(&machine, &self.peers(id), (true, false), until),
             Fault::MasterDeaf => self.part_from(&machine, &self.peers(id), (false, true), until),
