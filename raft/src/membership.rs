@@ -256,7 +256,9 @@ impl<M: Machine> Node<M> {
         }
         let known = self.inner.members.store_of(id.0);
         let hello = self.met(id, address).await?;
-        if hello.stake() == wire::Stake::Formed && known != hello.store {
+        // An earlier leader may have begun to add it, with an entry that was overruled since.
+        let is_begun = known == 0 && self.cluster_id().is_some_and(|own| own == hello.cluster_id);
+        if hello.stake() == wire::Stake::Formed && known != hello.store && !is_begun {
             let reason = "its directory belongs to a cluster already".to_owned();
             return Err(MembershipError::Refused { id, address: address.to_owned(), reason });
         }
