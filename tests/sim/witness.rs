@@ -52,7 +52,7 @@ async fn the_deposed_deny_nothing(rivals: &Rivals, role: &str) -> Result<(), Bro
     let read = Ask { method: Method::GET, path, key: None, body: String::new() };
     let answers = tokio::join!(ask(rivals.deposed, read), ask(rivals.deposed, call("UNRESERVE")));
     let denies = |answer: &Answer| {
-        answer.status == StatusCode::NOT_FOUND || answer.text().contains("does not contain")
+        answer.status == StatusCode::NOT_FOUND || answer.text().contains("no such resources")
     };
     match [answers.0, answers.1].into_iter().flatten().find(denies) {
         Some(answer) => {
