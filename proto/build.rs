@@ -1,12 +1,15 @@
-//! Compiles every `.proto` below `proto/` without a protoc binary, and writes their descriptors
-//! beside the generated code: the JSON codec and the checks of `required` run on them.
-//! Must not know any message by name. Next: `src/lib.rs`, `src/json.rs`.
+//! Compiles every `.proto` below `proto/` without a protoc binary, and writes tables of their
+//! fields beside the generated code: the JSON codec and the checks of `required` run on them.
+//! Next: `build/tables.rs`.
+
+#[path = "build/tables.rs"]
+mod tables;
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-use protox::prost::Message;
+use protox::prost_reflect::DescriptorPool;
 use tonic_prost_build::FileDescriptorSet;
 
 const PROTO_DIR: &str = "proto";
@@ -31,8 +34,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let descriptors = protox::compile(&files, [PROTO_DIR])?;
 
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
-    let embedded = without_comments(descriptors.clone());
-    fs::write(out_dir.join("descriptors.bin"), embedded.encode_to_vec())?;
+    let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
+    fs::write(out_dir.join("tables.rs"), tables::print(&pool))?;
 
     let mut config = prost_build::Config::new();
     // Rare and large: in line they would make every call and every resource as large.
@@ -59,15 +62,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     Ok(())
 }
 
-/// Comments are of no use at run time.
-fn without_comments(mut descriptors: FileDescriptorSet) -> FileDescriptorSet {
-    for file in &mut descriptors.file {
-        file.source_code_info = None;
-    }
-    descriptors
-}
-
-/// The marks stay in the embedded descriptors, where they decide which defaults are printed.
+/// The marks decide which defaults the tables print.
 /// In Rust they would only warn in code that has to serve old clients.
 fn without_deprecations(mut descriptors: FileDescriptorSet) -> FileDescriptorSet {
     for file in &mut descriptors.file {

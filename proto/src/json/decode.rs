@@ -122,7 +122,7 @@ impl Decoder<'_> {
         if value.is_null() {
             return Err(wrong_type(field, value));
         }
-        let [key_field, value_field] = self.tables.message(index).fields.as_slice() else {
+        let [key_field, value_field] = self.tables.message(index).fields else {
             unreachable!("an entry has a key and a value");
         };
         put_nested(field.number, out, |out| {
@@ -139,7 +139,7 @@ impl Decoder<'_> {
             }
             (FieldKind::Bytes, Node::String(text)) => {
                 let bytes = BASE64.decode(text.as_bytes()).map_err(|error| JsonError::Base64 {
-                    field: field.name.clone(),
+                    field: field.name.to_owned(),
                     reason: error.to_string(),
                 })?;
                 put_delimited(number, &bytes, out);
@@ -183,7 +183,7 @@ impl Decoder<'_> {
 
     fn deeper(self, field: &Field) -> Result<Self, JsonError> {
         if self.depth == DEPTH_MAX {
-            return Err(JsonError::TooDeep { field: field.name.clone() });
+            return Err(JsonError::TooDeep { field: field.name.to_owned() });
         }
         Ok(Self { depth: self.depth + 1, ..self })
     }
@@ -255,17 +255,17 @@ fn wrong_type(field: &Field, value: &Node<'_>) -> JsonError {
         Node::Array(_) => "array",
         Node::Object(_) => "object",
     };
-    JsonError::WrongType { found, field: field.name.clone() }
+    JsonError::WrongType { found, field: field.name.to_owned() }
 }
 
 fn not_parsed(field: &Field, text: &str, expected: &'static str) -> JsonError {
-    JsonError::NotParsed { text: text.to_owned(), expected, field: field.name.clone() }
+    JsonError::NotParsed { text: text.to_owned(), expected, field: field.name.to_owned() }
 }
 
 fn out_of_range(field: &Field, number: &impl ToString) -> JsonError {
-    JsonError::OutOfRange { number: number.to_string(), field: field.name.clone() }
+    JsonError::OutOfRange { number: number.to_string(), field: field.name.to_owned() }
 }
 
 fn unknown_enum(field: &Field, name: &str) -> JsonError {
-    JsonError::UnknownEnum { name: name.to_owned(), field: field.name.clone() }
+    JsonError::UnknownEnum { name: name.to_owned(), field: field.name.to_owned() }
 }

@@ -45,17 +45,17 @@ impl Encoder<'_> {
     fn field(&self, field: &Field, values: &[(usize, Raw<'_>)], object: &mut Joined<'_>) {
         match (field.shape, values) {
             (Shape::One, [.., (_, raw)]) if self.is_printable(field, *raw) => {
-                let out = object.next(&field.key);
+                let out = object.next(field.key);
                 self.value(field.kind, *raw, out);
             }
             (Shape::One, _) => self.absent(field, object),
             (Shape::List, []) => {
                 if field.is_printed_empty && self.arrays == EmptyArrays::PrintMarked {
-                    object.next(&field.key).extend_from_slice(b"[]");
+                    object.next(field.key).extend_from_slice(b"[]");
                 }
             }
             (Shape::List, values) => {
-                let mut list = Joined::open(b"[", object.next(&field.key));
+                let mut list = Joined::open(b"[", object.next(field.key));
                 for (_, raw) in values.iter().filter(|(_, raw)| self.is_printable(field, *raw)) {
                     self.value(field.kind, *raw, list.next(""));
                 }
@@ -63,7 +63,7 @@ impl Encoder<'_> {
             }
             (Shape::Map, []) => {}
             (Shape::Map, entries) => {
-                let mut map = Joined::open(b"{", object.next(&field.key));
+                let mut map = Joined::open(b"{", object.next(field.key));
                 for (_, entry) in entries {
                     self.entry(field.kind, *entry, &mut map);
                 }
@@ -76,9 +76,9 @@ impl Encoder<'_> {
     /// values that prost left out for being all zero, so their zero is printed.
     fn absent(&self, field: &Field, object: &mut Joined<'_>) {
         if let Some(default) = &field.default {
-            object.next(&field.key).extend_from_slice(default.as_bytes());
+            object.next(field.key).extend_from_slice(default.as_bytes());
         } else if field.is_required {
-            self.value(field.kind, zero(field.kind), object.next(&field.key));
+            self.value(field.kind, zero(field.kind), object.next(field.key));
         }
     }
 
@@ -87,7 +87,7 @@ impl Encoder<'_> {
         let (FieldKind::Message(index), Raw::Delimited(wire)) = (kind, entry) else {
             unreachable!("{WRITTEN_BY_PROST}");
         };
-        let [_, value_field] = self.tables.message(index).fields.as_slice() else {
+        let [_, value_field] = self.tables.message(index).fields else {
             unreachable!("an entry has a key and a value");
         };
         let mut key = Raw::Delimited(b"");

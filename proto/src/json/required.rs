@@ -72,7 +72,7 @@ struct Check<'t> {
 
 impl Check<'_> {
     fn message(&mut self, index: MessageIndex, wire: &[u8], path: &str) -> Result<(), DecodeError> {
-        let fields = &self.tables.message(index).fields;
+        let fields = self.tables.message(index).fields;
         let mut found: Vec<Vec<Raw<'_>>> = vec![Vec::new(); fields.len()];
         for field in Fields(wire) {
             let (number, raw) = field?;
@@ -82,7 +82,7 @@ impl Check<'_> {
         }
         for (field, values) in fields.iter().zip(&found) {
             if field.is_required && !values.iter().any(|raw| is_set(self.tables, field, *raw)) {
-                self.note(path, &field.name);
+                self.note(path, field.name);
             }
         }
         for (field, values) in fields.iter().zip(&found) {
