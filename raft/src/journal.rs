@@ -33,7 +33,7 @@ pub(crate) const SEGMENTS: usize = 2;
 /// Version of the mark, and the highest that this program reads.
 const MARK_VERSION: u32 = 1;
 /// Zeros that are written at once when a segment is made.
-const ZEROS: usize = 1 << 20;
+const ZEROS: usize = 64 << 10;
 /// Bytes of a segment that are read at a time.
 const READ_BYTES: usize = 64 << 10;
 
