@@ -13,7 +13,6 @@ mod error;
 mod node;
 mod required;
 mod tables;
-mod wire;
 
 use bytes::Bytes;
 use prost::{Message, Name};

@@ -7,6 +7,7 @@
 
 pub mod codec;
 pub mod convert;
+mod fields;
 pub mod json;
 pub mod recordio;
 pub mod zk;

@@ -10,9 +10,9 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::Number;
 
+use crate::fields::{put_delimited, put_fixed64, put_nested, put_varint};
 use crate::json::node::Node;
 use crate::json::tables::{Field, FieldKind, MessageIndex, MessageTable, Shape, Tables};
-use crate::json::wire::{put_delimited, put_fixed64, put_nested, put_varint};
 use crate::json::{DEPTH_MAX, JsonError};
 
 /// Padding may be absent, as in Mesos.

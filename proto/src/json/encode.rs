@@ -2,8 +2,8 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
+use crate::fields::{Fields, Raw};
 use crate::json::tables::{Field, FieldKind, MessageIndex, Shape, Tables};
-use crate::json::wire::{Fields, Raw};
 
 const WRITTEN_BY_PROST: &str = "prost wrote the bytes";
 
@@ -22,63 +22,56 @@ pub(super) struct Encoder<'t> {
 }
 
 impl Encoder<'_> {
-    /// Prints the message in `wire`, which prost wrote.
+    /// Prints the message in `wire`, which is as prost writes it: its fields by their numbers.
     pub(super) fn message(&self, index: MessageIndex, wire: &[u8], out: &mut Vec<u8>) {
-        let table = self.tables.message(index);
-        let mut values: Vec<(usize, Raw<'_>)> = Vec::with_capacity(table.fields.len());
-        for field in Fields(wire) {
-            let (number, raw) = field.expect(WRITTEN_BY_PROST);
-            values.extend(table.by_number(number).map(|at| (at, raw)));
+        let mut values = Values::of(wire);
+        let mut object = Joined::open(b'{', out);
+        for field in self.tables.message(index).fields {
+            match values.number == field.number {
+                true => self.field(field, &mut values, &mut object),
+                false => self.absent(field, &mut object),
+            }
         }
-        values.sort_by_key(|(at, _)| *at); // stable: lists keep their order
-        let mut rest = values.as_slice();
-        let mut object = Joined::open(b"{", out);
-        for (at, field) in table.fields.iter().enumerate() {
-            let count = rest.partition_point(|(other, _)| *other == at);
-            let (of_field, after) = rest.split_at(count);
-            rest = after;
-            self.field(field, of_field, &mut object);
-        }
-        object.close(b"}");
+        debug_assert_eq!(values.number, Values::END, "{WRITTEN_BY_PROST}");
+        object.close(b'}');
     }
 
-    fn field(&self, field: &Field, values: &[(usize, Raw<'_>)], object: &mut Joined<'_>) {
-        match (field.shape, values) {
-            (Shape::One, [.., (_, raw)]) if self.is_printable(field, *raw) => {
-                let out = object.next(field.key);
-                self.value(field.kind, *raw, out);
-            }
-            (Shape::One, _) => self.absent(field, object),
-            (Shape::List, []) => {
-                if field.is_printed_empty && self.arrays == EmptyArrays::PrintMarked {
-                    object.next(field.key).extend_from_slice(b"[]");
+    /// The field that stands next.
+    fn field(&self, field: &Field, values: &mut Values<'_>, object: &mut Joined<'_>) {
+        match field.shape {
+            Shape::One => match values.take(field).filter(|raw| self.is_printable(field, *raw)) {
+                Some(raw) => self.value(field.kind, raw, object.member(field)),
+                None => self.absent(field, object),
+            },
+            Shape::List => {
+                let mut list = Joined::open(b'[', object.member(field));
+                while let Some(raw) = values.take(field) {
+                    if self.is_printable(field, raw) {
+                        self.value(field.kind, raw, list.next());
+                    }
                 }
+                list.close(b']');
             }
-            (Shape::List, values) => {
-                let mut list = Joined::open(b"[", object.next(field.key));
-                for (_, raw) in values.iter().filter(|(_, raw)| self.is_printable(field, *raw)) {
-                    self.value(field.kind, *raw, list.next(""));
+            Shape::Map => {
+                let mut map = Joined::open(b'{', object.member(field));
+                while let Some(entry) = values.take(field) {
+                    self.entry(field.kind, entry, &mut map);
                 }
-                list.close(b"]");
-            }
-            (Shape::Map, []) => {}
-            (Shape::Map, entries) => {
-                let mut map = Joined::open(b"{", object.next(field.key));
-                for (_, entry) in entries {
-                    self.entry(field.kind, *entry, &mut map);
-                }
-                map.close(b"}");
+                map.close(b'}');
             }
         }
     }
 
     /// An unset field: its default is printed when explicit. Required ones are unset only in map
     /// values that prost left out for being all zero, so their zero is printed.
+    #[inline(always)]
     fn absent(&self, field: &Field, object: &mut Joined<'_>) {
-        if let Some(default) = &field.default {
-            object.next(field.key).extend_from_slice(default.as_bytes());
+        if let Some(default) = field.default {
+            object.member(field).extend_from_slice(default.as_bytes());
         } else if field.is_required {
-            self.value(field.kind, zero(field.kind), object.next(field.key));
+            self.value(field.kind, zero(field.kind), object.member(field));
+        } else if field.is_printed_empty && self.arrays == EmptyArrays::PrintMarked {
+            object.member(field).extend_from_slice(b"[]");
         }
     }
 
@@ -98,7 +91,7 @@ impl Encoder<'_> {
                 (_, raw) => value = raw,
             }
         }
-        let out = map.next("");
+        let out = map.next();
         self.value(FieldKind::String, key, out);
         out.push(b':');
         self.value(value_field.kind, value, out);
@@ -121,15 +114,51 @@ impl Encoder<'_> {
             (FieldKind::Int64, Raw::Varint(bits)) => json(&bits.cast_signed(), out),
             (FieldKind::Uint32 | FieldKind::Uint64, Raw::Varint(number)) => json(&number, out),
             (FieldKind::Bool, Raw::Varint(bit)) => json(&(bit != 0), out),
-            (FieldKind::String, Raw::Delimited(text)) => {
-                print_text(std::str::from_utf8(text).expect(WRITTEN_BY_PROST), out);
+            (FieldKind::String, Raw::Delimited(text)) => print_text(text, out),
+            (FieldKind::Bytes, Raw::Delimited(bytes)) => {
+                quoted(BASE64_STANDARD.encode(bytes).as_bytes(), out)
             }
-            (FieldKind::Bytes, Raw::Delimited(bytes)) => json(&BASE64_STANDARD.encode(bytes), out),
             (FieldKind::Enum(index), Raw::Varint(bits)) => {
-                json(&self.tables.enumeration(index).name(to_i32(bits)), out);
+                match self.tables.enumeration(index).name(to_i32(bits)) {
+                    Some(name) => quoted(name.as_bytes(), out),
+                    None => out.extend_from_slice(b"null"),
+                }
             }
             (FieldKind::Message(index), Raw::Delimited(wire)) => self.message(index, wire, out),
             (kind, raw) => unreachable!("{WRITTEN_BY_PROST}: {kind:?} {raw:?}"),
+        }
+    }
+}
+
+/// The fields of a message, of which the next one is in sight.
+struct Values<'w> {
+    number: u32,
+    raw: Raw<'w>,
+    rest: Fields<'w>,
+}
+
+impl<'w> Values<'w> {
+    /// No field has this number.
+    const END: u32 = 0;
+
+    fn of(wire: &'w [u8]) -> Self {
+        let mut values = Self { number: Self::END, raw: Raw::Skipped, rest: Fields(wire) };
+        values.advance();
+        values
+    }
+
+    /// The next value, if it is one of this field.
+    fn take(&mut self, field: &Field) -> Option<Raw<'w>> {
+        let raw = (self.number == field.number).then_some(self.raw)?;
+        self.advance();
+        Some(raw)
+    }
+
+    #[inline(always)]
+    fn advance(&mut self) {
+        match self.rest.next() {
+            Some(field) => (self.number, self.raw) = field.expect(WRITTEN_BY_PROST),
+            None => self.number = Self::END,
         }
     }
 }
@@ -141,23 +170,28 @@ struct Joined<'o> {
 }
 
 impl<'o> Joined<'o> {
-    fn open(bracket: &[u8], out: &'o mut Vec<u8>) -> Self {
-        out.extend_from_slice(bracket);
+    fn open(bracket: u8, out: &'o mut Vec<u8>) -> Self {
+        out.push(bracket);
         Self { out, is_empty: true }
     }
 
-    /// Where the next member goes, after its key.
-    fn next(&mut self, key: &str) -> &mut Vec<u8> {
+    /// Where the next element goes.
+    fn next(&mut self) -> &mut Vec<u8> {
         if !self.is_empty {
             self.out.push(b',');
         }
         self.is_empty = false;
-        self.out.extend_from_slice(key.as_bytes());
         self.out
     }
 
-    fn close(self, bracket: &[u8]) {
-        self.out.extend_from_slice(bracket);
+    /// Where the value of a field goes, after its key.
+    fn member(&mut self, field: &Field) -> &mut Vec<u8> {
+        self.next().extend_from_slice(field.key.as_bytes());
+        self.out
+    }
+
+    fn close(self, bracket: u8) {
+        self.out.push(bracket);
     }
 }
 
@@ -194,10 +228,23 @@ fn double(number: f64, out: &mut Vec<u8>) {
 }
 
 /// In pure ASCII: clients exist that count characters where a record's length counts bytes.
-fn print_text(text: &str, out: &mut Vec<u8>) {
-    if text.is_ascii() {
-        return json(text, out);
+fn print_text(text: &[u8], out: &mut Vec<u8>) {
+    // Without an early end, so that many bytes are looked at at once.
+    let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\');
+    match text.iter().fold(true, |so_far, byte| so_far & is_plain(*byte)) {
+        true => quoted(text, out),
+        false => escaped(std::str::from_utf8(text).expect(WRITTEN_BY_PROST), out),
     }
+}
+
+fn quoted(plain: &[u8], out: &mut Vec<u8>) {
+    out.push(b'"');
+    out.extend_from_slice(plain);
+    out.push(b'"');
+}
+
+#[cold]
+fn escaped(text: &str, out: &mut Vec<u8>) {
     for character in serde_json::Value::from(text).to_string().chars() {
         if let Ok(byte) = u8::try_from(character)
             && byte.is_ascii()

@@ -3,8 +3,8 @@
 
 use prost::DecodeError;
 
+use crate::fields::{Fields, Raw};
 use crate::json::tables::{Field, FieldKind, MessageIndex, Shape, Tables};
-use crate::json::wire::{Fields, Raw};
 
 /// More names than these help nobody; a hostile body could ask for millions.
 const NAMES_MAX: usize = 16;

@@ -4,12 +4,12 @@
 use bytes::Buf;
 use prost::DecodeError;
 use prost::encoding::{
-    DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field,
+    DecodeContext, WireType, decode_key, decode_varint, encode_varint, skip_field,
 };
 
 /// The payload of one field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Raw<'a> {
+pub(crate) enum Raw<'a> {
     /// Integers, booleans, enums.
     Varint(u64),
     /// Doubles.
@@ -21,9 +21,10 @@ pub(super) enum Raw<'a> {
 }
 
 /// The fields of a message, in the order of its bytes.
-pub(super) struct Fields<'a>(pub(super) &'a [u8]);
+pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Fields<'a> {
+    #[inline]
     fn field(&mut self) -> Result<(u32, Raw<'a>), DecodeError> {
         let (number, wire_type) = decode_key(&mut self.0)?;
         let raw = match wire_type {
@@ -51,6 +52,7 @@ impl<'a> Fields<'a> {
 impl<'a> Iterator for Fields<'a> {
     type Item = Result<(u32, Raw<'a>), DecodeError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         (!self.0.is_empty()).then(|| self.field())
     }
@@ -61,41 +63,61 @@ fn truncated() -> DecodeError {
     decode_varint(&mut [].as_slice()).expect_err("no bytes are no number")
 }
 
-pub(super) fn put_varint(number: u32, value: u64, out: &mut Vec<u8>) {
-    encode_key(number, WireType::Varint, out);
-    encode_varint(value, out);
+#[inline]
+pub(crate) fn put_varint(number: u32, value: u64, out: &mut Vec<u8>) {
+    put_key(number, WireType::Varint, out);
+    put_number(value, out);
 }
 
-pub(super) fn put_fixed64(number: u32, bits: u64, out: &mut Vec<u8>) {
-    encode_key(number, WireType::SixtyFourBit, out);
+pub(crate) fn put_fixed64(number: u32, bits: u64, out: &mut Vec<u8>) {
+    put_key(number, WireType::SixtyFourBit, out);
     out.extend_from_slice(&bits.to_le_bytes());
 }
 
 /// A message whose content `write` puts behind its length.
-pub(super) fn put_nested<E>(
+#[inline]
+pub(crate) fn put_nested<T>(
     number: u32,
     out: &mut Vec<u8>,
-    write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
-) -> Result<(), E> {
-    encode_key(number, WireType::LengthDelimited, out);
+    write: impl FnOnce(&mut Vec<u8>) -> T,
+) -> T {
+    put_key(number, WireType::LengthDelimited, out);
     // Most messages are short, and their length takes one byte.
     let place = out.len();
     out.push(0);
-    write(out)?;
+    let written = write(out);
     let length = out.len() - place - 1;
     match u8::try_from(length) {
         Ok(short) if short < 0x80 => out[place] = short,
-        _ => {
-            let mut prefix = Vec::with_capacity(10);
-            encode_varint(u64::try_from(length).expect("a length fits 64 bits"), &mut prefix);
-            out.splice(place..=place, prefix);
-        }
+        _ => put_long_length(length, place, out),
     }
-    Ok(())
+    written
 }
 
-pub(super) fn put_delimited(number: u32, payload: &[u8], out: &mut Vec<u8>) {
-    encode_key(number, WireType::LengthDelimited, out);
-    encode_varint(u64::try_from(payload.len()).expect("a length fits 64 bits"), out);
+/// Moves what is behind `place` as far as its length needs more than one byte.
+fn put_long_length(length: usize, place: usize, out: &mut Vec<u8>) {
+    let begin = place + prost::length_delimiter_len(length);
+    out.resize(begin + length, 0);
+    out.copy_within(place + 1..=place + length, begin);
+    encode_varint(length as u64, &mut &mut out[place..begin]);
+}
+
+#[inline]
+pub(crate) fn put_delimited(number: u32, payload: &[u8], out: &mut Vec<u8>) {
+    put_key(number, WireType::LengthDelimited, out);
+    put_number(payload.len() as u64, out);
     out.extend_from_slice(payload);
+}
+
+#[inline]
+fn put_key(number: u32, wire_type: WireType, out: &mut Vec<u8>) {
+    put_number(u64::from(number) << 3 | wire_type as u64, out);
+}
+
+#[inline]
+fn put_number(number: u64, out: &mut Vec<u8>) {
+    match u8::try_from(number) {
+        Ok(short) if short < 0x80 => out.push(short),
+        _ => encode_varint(number, out),
+    }
 }
