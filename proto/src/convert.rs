@@ -3,7 +3,7 @@
 //!
 //! Next: `convert/resource.rs`, `convert/operation.rs`, `convert/attribute.rs`,
 //! `convert/status.rs`, `convert/framework.rs`, `convert/task.rs`, `convert/offer.rs`,
-//! `convert/scheduler.rs`, `convert/quota.rs`,
+//! `convert/scheduler.rs`, `convert/shown.rs`, `convert/quota.rs`,
 //! `convert/maintenance.rs`, `convert/agent.rs`.
 
 pub mod agent;
@@ -15,6 +15,7 @@ pub mod operation;
 pub mod quota;
 pub mod resource;
 pub mod scheduler;
+pub mod shown;
 pub mod status;
 pub mod task;
 

@@ -17,6 +17,16 @@ use super::picture::{Picture, Reach, Source};
 use super::usage::Usage;
 use crate::state::{Agent, Task};
 
+/// Numbers of the fields on the way from `Response` to a task.
+mod number {
+    pub(super) const GET_STATE: u32 = 9;
+    pub(super) const GET_TASKS: u32 = 13;
+    pub(super) const TASKS_OF_STATE: u32 = 1;
+    pub(super) const TASKS: u32 = 2;
+    pub(super) const COMPLETED_TASKS: u32 = 3;
+    pub(super) const UNREACHABLE_TASKS: u32 = 5;
+}
+
 /// Tasks by the list that they stand in.
 #[derive(Default)]
 struct Tasks {
@@ -79,10 +89,7 @@ pub(super) fn tasks(source: &Source, media: Media) -> Document {
         Media::Protobuf => {
             let get_tasks = Some(GetTasks::default());
             document.text(Message { get_tasks, ..of(Type::GetTasks) }.encode_to_vec());
-            tasks_protobuf(&mut document, tasks, |get_tasks| Message {
-                get_tasks: Some(get_tasks),
-                ..Message::default()
-            });
+            tasks_protobuf(&mut document, tasks, &[number::GET_TASKS]);
         }
     }
     document
@@ -121,7 +128,7 @@ fn tasks_json(document: &mut Document, tasks: Tasks) {
     let mut list = |name: &'static str, tasks: Vec<Arc<Task>>| {
         document.text(name);
         document.list(tasks.len(), Joined::ByCommas, move |place, out| {
-            out.extend(proto::json::encode_response(&tasks::task(&tasks[place])));
+            tasks::shown(&tasks[place]).print(out);
         });
     };
     list(r#"{"tasks":["#, tasks.reachable);
@@ -141,9 +148,11 @@ fn state_protobuf(document: &mut Document, source: &Arc<Source>) {
         get_agents: Some(GetAgents::default()),
     };
     document.text(whole(empty).encode_to_vec());
-    tasks_protobuf(document, Tasks::of(&source.picture()), move |get_tasks| {
-        whole(GetState { get_tasks: Some(get_tasks), ..GetState::default() })
-    });
+    tasks_protobuf(
+        document,
+        Tasks::of(&source.picture()),
+        &[number::GET_STATE, number::TASKS_OF_STATE],
+    );
     once(document, source, move |picture, out| {
         let get_executors = Some(executors(picture));
         let get_frameworks = Some(all_frameworks(picture));
@@ -164,22 +173,18 @@ fn state_protobuf(document: &mut Document, source: &Arc<Source>) {
     });
 }
 
-fn tasks_protobuf(
-    document: &mut Document,
-    tasks: Tasks,
-    whole: impl Fn(GetTasks) -> Message + Copy + Send + Sync + 'static,
-) {
-    let mut list = |all: Vec<Arc<Task>>, member: fn(Vec<proto::mesos::v1::Task>) -> GetTasks| {
+/// `path` leads from the answer to its `GetTasks`.
+fn tasks_protobuf(document: &mut Document, tasks: Tasks, path: &[u32]) {
+    for (list, all) in [
+        (number::TASKS, tasks.reachable),
+        (number::COMPLETED_TASKS, tasks.completed),
+        (number::UNREACHABLE_TASKS, tasks.unreachable),
+    ] {
+        let path = [path, &[list]].concat();
         document.list(all.len(), Joined::Plainly, move |place, out| {
-            put(&whole(member(vec![tasks::task(&all[place])])), out);
+            tasks::shown(&all[place]).write_within(&path, out);
         });
-    };
-    list(tasks.reachable, |tasks| GetTasks { tasks, ..GetTasks::default() });
-    list(tasks.completed, |completed_tasks| GetTasks { completed_tasks, ..GetTasks::default() });
-    list(tasks.unreachable, |unreachable_tasks| GetTasks {
-        unreachable_tasks,
-        ..GetTasks::default()
-    });
+    }
 }
 
 fn put(message: &Message, out: &mut Vec<u8>) {
@@ -238,6 +243,24 @@ mod tests {
     fn source() -> Source {
         let (offers, authorizer) = (Offers::default(), Authorizer::default());
         Source { view: view(), offers, authorizer, principal: None }
+    }
+
+    #[test]
+    fn each_task_stands_in_its_list() {
+        let task = r#"{"framework_id": "f", "task_id": "t", "agent_id": "a", "role": "ads",
+            "name": "n", "resources": [], "state": "Running", "launch": 1, "launched_at": 0}"#;
+        let task: Arc<Task> = serde_json::from_str(task).unwrap();
+        let written = |path: &[u32]| {
+            let [reachable, completed, unreachable] = [1, 2, 3].map(|n| vec![task.clone(); n]);
+            let mut document = Document::default();
+            tasks_protobuf(&mut document, Tasks { reachable, completed, unreachable }, path);
+            Message::decode(&*document.whole()).unwrap()
+        };
+        let alone = written(&[number::GET_TASKS]).get_tasks.unwrap();
+        let lists = [&alone.tasks, &alone.completed_tasks, &alone.unreachable_tasks];
+        assert_eq!(lists.map(Vec::len), [1, 2, 3]);
+        let state = written(&[number::GET_STATE, number::TASKS_OF_STATE]).get_state.unwrap();
+        assert_eq!(state.get_tasks, Some(alone));
     }
 
     /// The same, to the byte in JSON and to the field in protobuf.

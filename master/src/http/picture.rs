@@ -105,10 +105,8 @@ impl<'a> Picture<'a> {
 
     /// Whether a task of a framework is for the reader to see.
     pub(crate) fn sees_task(&self, framework: &Framework, task: &Task) -> bool {
-        self.viewer.sees_every_task() || {
-            let user = given::user(&given::task(task));
-            self.viewer.sees_task(&framework.info, user.as_deref())
-        }
+        self.viewer.sees_every_task()
+            || self.viewer.sees_task(&framework.info, given::task(task).user())
     }
 }
 

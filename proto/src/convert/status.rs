@@ -56,15 +56,13 @@ pub fn to_wire(status: &TaskStatus) -> v1::TaskStatus {
         data: (!data.is_empty()).then(|| data.to_vec().into()),
         message: status.message.clone(),
         agent_id: status.agent_id.as_ref().map(|id| v1::AgentId { value: id.to_string() }),
-        timestamp: Some(Duration::from_nanos(status.at.as_nanos()).as_secs_f64()),
+        timestamp: Some(seconds(status.at)),
         executor_id: status.executor_id.as_ref().map(|id| v1::ExecutorId { value: id.to_string() }),
         healthy: status.healthy,
         source: Some(status.source.number()),
         reason: status.reason.map(StatusReason::number),
         uuid: status.uuid.map(|uuid| uuid.0.to_vec().into()),
-        unreachable_time: status.unreachable_at.map(|at| v1::TimeInfo {
-            nanoseconds: i64::try_from(at.as_nanos()).unwrap_or(i64::MAX),
-        }),
+        unreachable_time: status.unreachable_at.map(time_info),
         ..rest
     }
 }
@@ -84,6 +82,15 @@ pub fn state_from_wire(field: &'static str, found: i32) -> Result<TaskState, Inv
 pub fn uuid_from_wire(bytes: &[u8]) -> Result<UpdateId, InvalidWire> {
     let uuid = <[u8; 16]>::try_from(bytes);
     uuid.map(UpdateId).map_err(|_| InvalidWire::Uuid { bytes: bytes.len() })
+}
+
+/// A time as seconds since 1970.
+pub(super) fn seconds(at: Timestamp) -> f64 {
+    Duration::from_nanos(at.as_nanos()).as_secs_f64()
+}
+
+pub(super) fn time_info(at: Timestamp) -> v1::TimeInfo {
+    v1::TimeInfo { nanoseconds: i64::try_from(at.as_nanos()).unwrap_or(i64::MAX) }
 }
 
 /// Seconds since 1970 as a time; what is none is the beginning.

@@ -11,4 +11,5 @@ mod operator;
 mod recorded;
 mod samples;
 mod session;
+mod shown;
 mod tasks;

@@ -207,8 +207,7 @@ fn updated<'r>(
 
 fn sees_task(viewer: &Viewer<'_>, owner: &FrameworkInfo, task: &Task) -> bool {
     viewer.sees_framework(owner)
-        && (viewer.sees_every_task()
-            || viewer.sees_task(owner, given::user(&given::task(task)).as_deref()))
+        && (viewer.sees_every_task() || viewer.sees_task(owner, given::task(task).user()))
 }
 
 /// The last word on a task; one of which nobody has said anything is as its state says.

@@ -2,6 +2,7 @@
 //! as they came: nobody else looks at it. Pure. Must not know an answer's form. Next: `task.rs`.
 
 use prost::{Message, Name};
+use proto::convert::shown::GivenTask;
 use proto::mesos::v1;
 use serde_json::Value;
 
@@ -9,9 +10,9 @@ use super::Amount;
 use crate::state::frameworks::Framework;
 use crate::state::tasks::{Executor, Task};
 
-/// The message of a task. One that cannot be read is empty: it was checked when it came.
-pub(crate) fn task(task: &Task) -> v1::TaskInfo {
-    v1::TaskInfo::decode(task.info.as_bytes()).unwrap_or_default()
+/// What is shown of a task's message.
+pub(crate) fn task(task: &Task) -> GivenTask {
+    GivenTask::of(task.info.as_bytes())
 }
 
 /// The message of an executor.
@@ -28,13 +29,6 @@ pub(crate) fn framework(framework: &Framework) -> v1::FrameworkInfo {
 pub(crate) fn constraints(framework: &Framework) -> Option<v1::scheduler::OfferConstraints> {
     let given = framework.constraints.as_bytes();
     (!given.is_empty()).then(|| v1::scheduler::OfferConstraints::decode(given).ok())?
-}
-
-/// Whom a task says that it runs as; its framework's user when nobody.
-pub(crate) fn user(task: &v1::TaskInfo) -> Option<String> {
-    let own = task.command.as_ref().and_then(|command| command.user.clone());
-    let executor = || task.executor.as_ref()?.command.as_ref()?.user.clone();
-    own.or_else(executor)
 }
 
 /// A message as a JSON value with Mesos' rules.

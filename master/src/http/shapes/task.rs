@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::convert;
+use proto::convert::shown::GivenStatus;
 use resources::task::{TaskState, TaskStatus};
 use serde::Serialize;
 use serde_json::Value;
@@ -66,23 +66,23 @@ impl<'a> TaskShape<'a> {
             limits: limits.map(|(name, limit)| (name.clone(), given::limit(limit))).collect(),
             role: task.role.as_str(),
             statuses: task.status.as_deref().map(StatusShape::of).into_iter().collect(),
-            user: given::user(&info),
+            user: info.user().map(str::to_owned),
             labels: info.labels.as_ref().map(given::labels),
-            discovery: info.discovery.as_ref().map(given::json),
-            container: info.container.as_ref().map(given::json),
-            health_check: info.health_check.as_ref().map(given::json),
+            discovery: info.discovery.as_deref().map(given::json),
+            container: info.container.as_deref().map(given::json),
+            health_check: info.health_check.as_deref().map(given::json),
         }
     }
 }
 
 impl StatusShape {
     fn of(status: &TaskStatus) -> Self {
-        let wire = convert::status::to_wire(status);
+        let wire = GivenStatus::of(status);
         Self {
             state: status.state.as_str(),
             timestamp: seconds(status.at),
             labels: wire.labels.as_ref().map(given::labels),
-            container_status: wire.container_status.as_ref().map(given::json),
+            container_status: wire.container_status.as_deref().map(given::json),
             healthy: status.healthy,
         }
     }
