@@ -119,7 +119,7 @@ impl Backup {
             masters: members.map(|(id, address)| (id.0, address)).collect(),
             agents: agents(state),
             frameworks: state.frameworks().count(),
-            tasks: state.frameworks().map(|framework| framework.tasks.size()).sum(),
+            tasks: state.frameworks().map(|framework| framework.tasks.len()).sum(),
             pending: state.agents().map(|agent| agent.pending.len()).sum(),
         }
     }

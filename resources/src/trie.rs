@@ -89,6 +89,20 @@ impl<K: TrieKey, V> Trie<K, V> {
             }
         }
     }
+    /// What stands at a key that begins much like this one.
+    #[must_use]
+    pub fn near(&self, key: &K) -> Option<&V> {
+        let bytes = key.bytes();
+        let mut node = self.root.as_ref()?;
+        loop {
+            match node {
+                Node::Leaf(_, value) => return Some(value),
+                Node::Branch(branch) => {
+                    node = branch.child(bytes.as_ref()).or(branch.children[0].as_ref())?;
+                }
+            }
+        }
+    }
     /// Whether something stands at a key.
     #[must_use]
     pub fn contains_key(&self, key: &K) -> bool {

@@ -17,6 +17,7 @@ use resources::persistent::PersistentMap;
 use resources::role::Role;
 use resources::task::TaskState;
 use resources::time::Timestamp;
+use resources::trie::Trie;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Absence, Change, Effect, Response, Subscription};
@@ -48,7 +49,7 @@ pub struct Framework {
     /// Wall time of its removal, for display.
     pub removed_at: Option<Timestamp>,
     /// Tasks that live, or whose end is not acknowledged.
-    pub tasks: PersistentMap<TaskId, Arc<Task>>,
+    pub tasks: Trie<TaskId, Arc<Task>>,
     /// The last ones that ended and are acknowledged, oldest first.
     pub completed_tasks: PersistentMap<u64, Arc<Task>>,
     /// Operations by its own names for them, until it has acknowledged their end.
@@ -79,7 +80,7 @@ impl Framework {
             resubscribed_at: None,
             disconnected_at: None,
             removed_at: None,
-            tasks: PersistentMap::default(),
+            tasks: Trie::default(),
             completed_tasks: PersistentMap::default(),
             operations: PersistentMap::default(),
             agents: PersistentMap::default(),
@@ -106,7 +107,7 @@ impl Framework {
     #[must_use]
     pub fn outline(&self) -> Self {
         Self {
-            tasks: PersistentMap::default(),
+            tasks: Trie::default(),
             completed_tasks: PersistentMap::default(),
             operations: PersistentMap::default(),
             ..self.clone()

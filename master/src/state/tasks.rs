@@ -52,7 +52,7 @@ pub struct Task {
     /// Shown to users.
     pub name: String,
     /// What it uses itself, in unallocated form.
-    pub resources: Vec<Resource>,
+    pub resources: Arc<[Resource]>,
     /// Where it stands by the agent's last word, which its framework may not have heard yet.
     pub state: TaskState,
     /// What its framework was told last.
@@ -103,6 +103,13 @@ impl Task {
     pub fn known_state(&self) -> TaskState {
         self.status.as_ref().map_or(self.state, |status| status.state)
     }
+    /// Keeps what its framework is told, without second copies of its own names.
+    fn hear(&mut self, mut status: TaskStatus) {
+        share(&mut status.task_id, &self.task_id);
+        share(&mut status.agent_id, &Some(self.agent_id.clone()));
+        share(&mut status.executor_id, &Some(self.executor_name().executor_id));
+        self.status = Some(Arc::new(status));
+    }
     /// The answer to whoever asks where it stands (spec §4.5, RECONCILE): not to be
     /// acknowledged.
     #[must_use]
@@ -122,6 +129,13 @@ impl Task {
                 wall,
             )
         }
+    }
+}
+
+/// Of two equal values whose clones share their memory, keeps one.
+fn share<T: PartialEq + Clone>(own: &mut T, known: &T) {
+    if own == known {
+        own.clone_from(known);
     }
 }
 

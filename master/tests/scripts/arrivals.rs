@@ -128,7 +128,7 @@ fn arrive(seed: u64) {
     assert_eq!(state.frameworks().filter(|f| f.is_subscribed()).count(), FRAMEWORKS);
     for number in 0..FRAMEWORKS {
         let framework = state.framework(&framework_id(&format!("c-000{number}"))).unwrap();
-        assert_eq!(framework.tasks.size(), AGENTS, "{framework}");
+        assert_eq!(framework.tasks.len(), AGENTS, "{framework}");
         for task in framework.tasks.values() {
             let is_known = matches!(task.state, TaskState::Running | TaskState::Finished);
             assert!(is_known, "{task}");

@@ -94,3 +94,13 @@ fn numbers_stand_in_their_order() {
     }
     assert!(trie.is_empty());
 }
+
+#[test]
+fn what_is_near_begins_alike() {
+    let key = |text: &str| Key::from_bytes(text.as_bytes());
+    let mut trie = Trie::default();
+    assert_eq!(trie.near(&key("web-3")), None);
+    ["db-1", "web-1", "web-2"].into_iter().for_each(|text| trie.insert(key(text), text));
+    let near = ["db-2", "web-2", "web-3"].map(|text| trie.near(&key(text)).copied());
+    assert_eq!(near, ["db-1", "web-2", "web-1"].map(Some));
+}

@@ -62,7 +62,7 @@ impl<'a> TaskShape<'a> {
             executor_id: task.executor_id.as_ref().map_or("", |id| id.as_str()),
             slave_id: task.agent_id.as_str(),
             state: task.state.as_str(),
-            resources: Summary::of(&task.resources),
+            resources: Summary::of(task.resources.iter()),
             limits: limits.map(|(name, limit)| (name.clone(), given::limit(limit))).collect(),
             role: task.role.as_str(),
             statuses: task.status.as_deref().map(StatusShape::of).into_iter().collect(),

@@ -10,6 +10,7 @@ use resources::opaque::Opaque;
 use resources::persistent::PersistentMap;
 use resources::role::Role;
 use resources::time::Timestamp;
+use resources::trie::Trie;
 use serde::{Deserialize, Serialize};
 
 use super::{Corrupt, Row};
@@ -223,7 +224,7 @@ fn take_task(state: &mut State, framework: &mut Framework, task: Task) -> Result
         return inconsistent(format!("task {} is on an unknown agent", task.task_id));
     };
     agent.add_task(&task);
-    framework.add_task(Arc::new(task));
+    framework.add_task(task);
     Ok(())
 }
 
@@ -240,7 +241,7 @@ impl FrameworkRow {
             resubscribed_at: self.resubscribed_at,
             disconnected_at: self.disconnected_at,
             removed_at: self.removed_at,
-            tasks: PersistentMap::default(),
+            tasks: Trie::default(),
             completed_tasks: PersistentMap::default(),
             operations: PersistentMap::default(),
             agents: PersistentMap::default(),

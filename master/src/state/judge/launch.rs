@@ -186,14 +186,14 @@ impl Judge<'_> {
             framework.arrive(&agent.id);
         }
         for info in tasks {
-            let task = Arc::new(Task {
+            let task = framework.add_task(Task {
                 framework_id: framework.id.clone(),
                 task_id: info.task_id,
                 agent_id: agent.id.clone(),
                 executor_id: executor_id.clone(),
                 role: role.clone(),
                 name: info.name,
-                resources: info.resources,
+                resources: info.resources.into(),
                 state: TaskState::Staging,
                 status: None,
                 launch: seq,
@@ -202,7 +202,6 @@ impl Judge<'_> {
                 launched_at: self.now.wall,
             });
             agent.add_task(&task);
-            framework.add_task(Arc::clone(&task));
             self.effects.push(Effect::Change(Change::TaskAdded(task)));
         }
     }

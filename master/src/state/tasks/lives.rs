@@ -11,13 +11,23 @@ use super::super::State;
 use super::super::agents::Agent;
 use super::super::command::{Change, Effect, Notice};
 use super::super::frameworks::Framework;
-use super::{Executor, Task, TaskName, said_by_master};
+use super::{Executor, Task, TaskName, said_by_master, share};
 
 impl Framework {
-    /// Takes a new task into its books.
-    pub(in crate::state) fn add_task(&mut self, task: Arc<Task>) {
+    /// Takes a new task into its books. Tasks with like names mostly use the same, which is then
+    /// kept once.
+    pub(in crate::state) fn add_task(&mut self, mut task: Task) -> Arc<Task> {
+        if let Some(sibling) = self.tasks.near(&task.task_id) {
+            share(&mut task.resources, &sibling.resources);
+            share(&mut task.framework_id, &sibling.framework_id);
+        }
+        if let Some(status) = task.status.take() {
+            task.hear(Arc::unwrap_or_clone(status));
+        }
         self.arrive(&task.agent_id);
-        self.tasks.insert_mut(task.task_id.clone(), task);
+        let task = Arc::new(task);
+        self.tasks.insert(task.task_id.clone(), Arc::clone(&task));
+        task
     }
     /// One more task or executor of it is on this agent.
     pub(in crate::state) fn arrive(&mut self, agent_id: &AgentId) {
@@ -114,7 +124,7 @@ impl State {
             return;
         };
         let Some(task) = framework.tasks.get(&name.task_id).cloned() else { return };
-        framework.tasks.remove_mut(&name.task_id);
+        framework.tasks.remove(&name.task_id);
         framework.leave(&task.agent_id);
         framework.complete(Arc::clone(&task));
         if let Some(agent) = self.agent_mut(&task.agent_id) {

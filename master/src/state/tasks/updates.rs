@@ -2,7 +2,6 @@
 //! §4.5, §7.9). Next: `../judge.rs`.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use resources::id::{AgentId, FrameworkId, TaskId, UpdateId};
@@ -55,13 +54,12 @@ impl State {
         let name = TaskName { framework_id: framework_id.clone(), task_id: task_id.clone() };
         let mut status = update.status.clone();
         status.agent_id.get_or_insert_with(|| agent_id.clone());
-        let last = Arc::new(status.clone());
         let changed = self.change_task(&name, |task| {
             // Nothing follows the end: words that were on their way before it change no state.
             if !task.is_ended() || update.latest.is_terminal() {
                 task.state = update.latest;
             }
-            task.status = Some(last);
+            task.hear(status.clone());
         });
         let mut effects = changed.unwrap_or_default();
         // Without a name it will not be acknowledged.
