@@ -225,6 +225,17 @@ impl Resources {
         }
         filtered
     }
+    /// The same set, in the memory of another one as far as the two are alike.
+    #[must_use]
+    pub fn shared_with(&self, other: &Self) -> Self {
+        let mut shared = other.clone();
+        for key in other.held.keys().chain(self.held.keys()) {
+            if shared.at(key) != self.at(key) {
+                shared.put(key, self.at(key));
+            }
+        }
+        shared
+    }
     /// Every element changed; what becomes equal merges.
     #[must_use]
     pub fn map(&self, change: impl Fn(&Resource) -> Resource) -> Self {
@@ -334,67 +345,4 @@ impl fmt::Display for Resources {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::id::Principal;
-    use crate::resource::{
-        Disk, Persistence, Reservation, ReservationKind, VolumeMode, VolumeMount,
-    };
-    use crate::value::Scalar;
-
-    fn volume(role: &str, id: &str, path: &str) -> Resource {
-        let mut volume = Resource::plain("disk", Value::Scalar(Scalar::from_milli(10_000)));
-        volume.reservations.push(Reservation {
-            kind: ReservationKind::Dynamic,
-            role: Role::parse(role).unwrap(),
-            principal: None,
-            labels: Vec::new().into(),
-        });
-        let disk = Disk {
-            source: None,
-            persistence: Some(Persistence {
-                id: VolumeId::parse(id).unwrap(),
-                principal: Some(Principal::new(path)),
-            }),
-            volume: Some(VolumeMount { container_path: path.to_owned(), mode: VolumeMode::Rw }),
-        };
-        volume.disk = Some(disk.into());
-        volume
-    }
-
-    #[test]
-    fn the_first_mount_and_creator_stay() {
-        let mut set = Resources::new();
-        let first = Resource { shared: true, ..volume("ads", "v1", "first") };
-        set.add(&first);
-        set.add(&Resource { shared: true, ..volume("ads", "v1", "second") });
-        assert_eq!(set.entries().collect::<Vec<_>>(), [(&first, 2)]);
-        set.subtract(&Resource { shared: true, ..volume("ads", "v1", "third") });
-        assert_eq!(set.entries().collect::<Vec<_>>(), [(&first, 1)]);
-    }
-
-    #[test]
-    fn volumes_are_found_by_role_and_id() {
-        let names = [("ads", "v1"), ("ads", "v2"), ("web", "v1"), ("ads/eu", "v1")];
-        let set: Resources = names.iter().map(|(role, id)| volume(role, id, "data")).collect();
-        let find = |role: &str, id: &str| {
-            set.find_volume(&Role::parse(role).unwrap(), &VolumeId::parse(id).unwrap())
-        };
-        for (role, id) in names {
-            assert_eq!(find(role, id), Some(&volume(role, id, "data")));
-        }
-        for (role, id) in [("ads", "v"), ("ads", "v3"), ("web", "v2"), ("a", "v1"), ("zoo", "v1")] {
-            assert_eq!(find(role, id), None);
-        }
-    }
-
-    #[test]
-    fn digests_tell_sets_apart() {
-        let set: Resources = [volume("ads", "v1", "a")].into_iter().collect();
-        let other: Resources = [volume("ads", "v1", "b")].into_iter().collect();
-        assert_eq!(set, other);
-        assert_ne!(set.digest(), other.digest());
-        // The basis of FNV-1a with 128 bits: nothing was hashed.
-        assert_eq!(Resources::new().digest(), 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d);
-    }
-}
+mod tests;

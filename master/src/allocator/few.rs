@@ -27,6 +27,8 @@ impl<T> Few<T> {
         match self.find(client) {
             Ok(at) => (&mut self.0[at].1, false),
             Err(at) => {
+                // Most have one, and a list would begin with room for four.
+                self.0.reserve_exact(1);
                 self.0.insert(at, (client, value));
                 (&mut self.0[at].1, true)
             }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use resources::collection::Resources;
 use resources::id::{AgentId, FrameworkId, Principal};
 use resources::message::Attribute;
+use resources::persistent::PersistentMap;
 use resources::quantity::Quantities;
 use resources::role::Role;
 
@@ -103,7 +104,7 @@ pub struct AgentResources {
     pub unconfirmed: Resources,
     /// What tasks and executors use, per framework and role. Shared volumes may stand in
     /// several of them, and several times in one.
-    pub used: BTreeMap<(FrameworkId, Role), Resources>,
+    pub used: PersistentMap<(FrameworkId, Role), Resources>,
 }
 
 /// Whether offers may be made: an agent with a live session that is not deactivated, a

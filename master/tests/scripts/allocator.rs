@@ -251,9 +251,9 @@ impl Play {
                 let framework_id = FrameworkId::parse(words.plain[2]).unwrap();
                 let key = (framework_id, Role::parse(words.plain[3]).unwrap());
                 match words.plain[4] {
-                    "none" => own.used.remove(&key),
-                    text => own.used.insert(key, list(text)),
-                };
+                    "none" => _ = own.used.remove_mut(&key),
+                    text => own.used.insert_mut(key, list(text)),
+                }
             }
             "on" => return self.allocator.agent_standing(&agent_id, Standing::Active),
             "off" => return self.allocator.agent_standing(&agent_id, Standing::Inactive),

@@ -142,13 +142,14 @@ impl World {
             Step::Use(at) => {
                 let Some(offer) = self.offers.get(at).cloned() else { return };
                 let key = (framework_id(offer.framework), role(offer.framework));
-                let used = self.agents[offer.agent].used.entry(key).or_default();
+                let mut used = self.agents[offer.agent].used.get(&key).cloned().unwrap_or_default();
                 used.add_all(&offer.resources);
+                self.agents[offer.agent].used.insert_mut(key, used);
                 self.tell(offer.agent);
                 self.settle(at, Allocator::give_back);
             }
             Step::End(agent) => {
-                self.agents[agent].used.clear();
+                self.agents[agent].used = Default::default();
                 self.tell(agent);
             }
             Step::Confirm(agent, all) => {

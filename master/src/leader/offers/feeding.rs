@@ -177,8 +177,7 @@ fn resources(agent: &Agent) -> AgentResources {
             unconfirmed.add(volume);
         }
     }
-    let used = agent.used_by.iter().map(|(key, used)| (key.clone(), used.clone()));
-    AgentResources { total: agent.total.clone(), unconfirmed, used: used.collect() }
+    AgentResources { total: agent.total.clone(), unconfirmed, used: agent.used_by.clone() }
 }
 
 fn view(framework: &Framework, suppressed: &BTreeSet<Role>) -> FrameworkView {

@@ -186,7 +186,7 @@ impl Offers {
         for (_, offer) in &hold.offers {
             self.allocator.give_back(given(offer));
         }
-        let unused: Resources = unused.iter().collect();
+        let unused = Resources::from_iter(unused).shared_with(&first.resources);
         let refused = Given { resources: &unused, ..given(first) };
         self.allocator.refuse(refused, hold.refuse, now);
     }

@@ -1,0 +1,74 @@
+//! What the laws of sets do not say: mounts, names of volumes, digests, memory.
+
+use super::*;
+use crate::id::Principal;
+use crate::resource::{Disk, Persistence, Reservation, ReservationKind, VolumeMode, VolumeMount};
+use crate::value::Scalar;
+
+fn volume(role: &str, id: &str, path: &str) -> Resource {
+    let mut volume = Resource::plain("disk", Value::Scalar(Scalar::from_milli(10_000)));
+    volume.reservations.push(Reservation {
+        kind: ReservationKind::Dynamic,
+        role: Role::parse(role).unwrap(),
+        principal: None,
+        labels: Vec::new().into(),
+    });
+    let disk = Disk {
+        source: None,
+        persistence: Some(Persistence {
+            id: VolumeId::parse(id).unwrap(),
+            principal: Some(Principal::new(path)),
+        }),
+        volume: Some(VolumeMount { container_path: path.to_owned(), mode: VolumeMode::Rw }),
+    };
+    volume.disk = Some(disk.into());
+    volume
+}
+
+#[test]
+fn the_first_mount_and_creator_stay() {
+    let mut set = Resources::new();
+    let first = Resource { shared: true, ..volume("ads", "v1", "first") };
+    set.add(&first);
+    set.add(&Resource { shared: true, ..volume("ads", "v1", "second") });
+    assert_eq!(set.entries().collect::<Vec<_>>(), [(&first, 2)]);
+    set.subtract(&Resource { shared: true, ..volume("ads", "v1", "third") });
+    assert_eq!(set.entries().collect::<Vec<_>>(), [(&first, 1)]);
+}
+
+#[test]
+fn volumes_are_found_by_role_and_id() {
+    let names = [("ads", "v1"), ("ads", "v2"), ("web", "v1"), ("ads/eu", "v1")];
+    let set: Resources = names.iter().map(|(role, id)| volume(role, id, "data")).collect();
+    let find = |role: &str, id: &str| {
+        set.find_volume(&Role::parse(role).unwrap(), &VolumeId::parse(id).unwrap())
+    };
+    for (role, id) in names {
+        assert_eq!(find(role, id), Some(&volume(role, id, "data")));
+    }
+    for (role, id) in [("ads", "v"), ("ads", "v3"), ("web", "v2"), ("a", "v1"), ("zoo", "v1")] {
+        assert_eq!(find(role, id), None);
+    }
+}
+
+#[test]
+fn digests_tell_sets_apart() {
+    let set: Resources = [volume("ads", "v1", "a")].into_iter().collect();
+    let other: Resources = [volume("ads", "v1", "b")].into_iter().collect();
+    assert_eq!(set, other);
+    assert_ne!(set.digest(), other.digest());
+    // The basis of FNV-1a with 128 bits: nothing was hashed.
+    assert_eq!(Resources::new().digest(), 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d);
+}
+
+#[test]
+fn sharing_changes_nothing_but_the_memory() {
+    let set = |all: [(&str, &str); 3]| -> Resources {
+        all.iter().map(|(id, path)| volume("ads", id, path)).collect()
+    };
+    let own = set([("v1", "a"), ("v2", "a"), ("v3", "a")]);
+    let other = set([("v1", "a"), ("v2", "b"), ("v4", "a")]);
+    let shared = own.shared_with(&other);
+    assert!(shared.entries().eq(own.entries()));
+    assert!(std::ptr::eq(shared.iter().next().unwrap(), other.iter().next().unwrap()));
+}
