@@ -34,6 +34,7 @@ mod plot;
 #[path = "../../raft/tests/support/recorder.rs"]
 mod recorder;
 mod seeds;
+mod threads;
 mod wire;
 mod witness;
 mod world;

@@ -11,7 +11,7 @@ use clap::Parser;
 use master::leader::WallClock;
 use master::{Master, World};
 use parking_lot::Mutex;
-use raft::env::{InTasks, Network};
+use raft::env::Network;
 use raft::{Environment, Limits, StartError};
 use resources::time::Timestamp;
 use tokio::runtime::Handle;
@@ -20,6 +20,7 @@ use crate::disk::SimDisk;
 use crate::faulty::{Faults, Faulty};
 use crate::network::{Refusing, SimNetwork};
 use crate::recorder::Recorder;
+use crate::threads::BusyThreads;
 
 /// Public port of masters.
 pub(crate) const PORT: u16 = 5050;
@@ -44,6 +45,7 @@ pub(crate) type Masters = BTreeMap<u64, Running>;
 pub(crate) struct Machine {
     pub(crate) id: u64,
     pub(crate) disk: SimDisk,
+    pub(crate) threads: Arc<BusyThreads>,
     pub(crate) faults: Arc<Faults>,
     pub(crate) fatal: Recorder,
     /// Seconds by which its wall clock is wrong.
@@ -100,6 +102,7 @@ fn limits() -> Limits {
         kept_entries: 10,
         // A few seconds fill a segment.
         journal_bytes: 24 << 10,
+        trail_bytes: 256 << 10,
         audit_interval: Duration::from_secs(1),
         ..Limits::default()
     }
@@ -121,7 +124,7 @@ impl Machine {
         let environment = Environment {
             network: network.clone(),
             disk: Arc::new(self.disk.clone()),
-            executor: Arc::new(InTasks),
+            executor: self.threads.clone(),
             fatal: Arc::new(self.fatal.clone()),
         };
         let skew = self.skew.clone();

@@ -32,6 +32,7 @@ use crate::network::Refusing;
 use crate::notes::Notes;
 use crate::operator::{Operator, Shared};
 use crate::recorder::Recorder;
+use crate::threads::BusyThreads;
 use crate::witness;
 
 /// Simulated time in which everything must be quiet after the weather.
@@ -79,6 +80,7 @@ impl World {
             let machine = master::Machine {
                 id,
                 disk: SimDisk::default().slow(random.random()),
+                threads: Arc::new(BusyThreads::new(random.random())),
                 faults: Arc::default(),
                 fatal: Recorder::default(),
                 skew: Arc::default(),
