@@ -90,7 +90,7 @@ impl Fault {
     ];
 }
 
-/// A moment at which the power fails, every other time that it comes.
+/// A moment that a fault waits for: mostly the power fails, every other time that it comes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Ambush {
     /// A master's, when it has just entered a term.
@@ -99,8 +99,10 @@ pub(crate) enum Ambush {
     Removal,
     /// The leader's, while the report of a failed order is on its way into the log.
     Report,
-    /// An agent's, while two masters believe that they lead.
+    /// An agent's, while two masters believe that they lead; and connections to them break.
     Rivals,
+    /// No power fails: the leader turns deaf with entries on their way.
+    Proposal,
 }
 
 /// The weather of one simulation.
@@ -151,6 +153,10 @@ impl Climate {
         if random.random_ratio(1, 16) {
             climate.faults.extend([Fault::FollowersDark; 4]);
             (climate.lasts, climate.each_ms) = (climate.lasts * 2, 5_500..7_000);
+        } else if random.random_ratio(1, 16) {
+            // Few other faults, so that the deaf one lives to answer.
+            (climate.ambush, climate.size.operators) = (Some(Ambush::Proposal), 4);
+            (climate.lasts, climate.every_ms) = (climate.lasts * 2, 6_000..12_000);
         }
         climate
     }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent::Told;
-use resources::id::{OperationId, Seq};
+use resources::id::{OperationId, Seq, Term};
 use resources::message::{Fence, Settled};
 
 use crate::checks::Broken;
@@ -59,6 +59,11 @@ impl Notes {
         let notes = self.agents.get(&agent);
         let last = notes.and_then(|notes| notes.ended.last_key_value());
         last.map_or(Seq(0), |(seq, _)| *seq)
+    }
+
+    /// The last term that an agent has obeyed.
+    pub(crate) fn obeyed(&self, agent: u64) -> Option<Term> {
+        Some(self.agents.get(&agent)?.fence.as_ref()?.term)
     }
 
     /// Something is durable on an agent.

@@ -41,9 +41,28 @@ enum Outcome {
     Unknown,
 }
 
+/// How often an operator does what most seldom do. Were all alike, a rare call would hardly ever
+/// meet a rare fault.
+struct Habits {
+    purges: f64,
+    without_key: f64,
+    /// Waits for longer than a master does for its quorum.
+    patient: f64,
+}
+
+impl Habits {
+    fn new(random: &mut StdRng) -> Self {
+        match random.random_ratio(1, 4) {
+            true => Self { purges: 0.5, without_key: 0.9, patient: 1.0 },
+            false => Self { purges: 0.04, without_key: 0.4, patient: 0.2 },
+        }
+    }
+}
+
 pub(crate) struct Operator {
     id: u64,
     random: StdRng,
+    habits: Habits,
     shared: Shared,
     /// The master to ask first.
     target: String,
@@ -62,7 +81,8 @@ impl Operator {
             Plot::new(agent, format!("o{id}-{number}"))
         });
         let plots = plots.collect();
-        Self { id, random, shared, target, agents: BTreeMap::new(), plots, keys: 0 }
+        let habits = Habits::new(&mut random);
+        Self { id, random, habits, shared, target, agents: BTreeMap::new(), plots, keys: 0 }
     }
 
     /// Works until it is over, and hands its plots in.
@@ -75,7 +95,7 @@ impl Operator {
         }
         while !self.shared.is_over.load(Ordering::Relaxed) {
             self.pause().await;
-            if !self.shared.disks_are_restored && self.random.random_bool(0.04) {
+            if !self.shared.disks_are_restored && self.random.random_bool(self.habits.purges) {
                 self.purge().await?;
             } else {
                 self.work().await?;
@@ -116,10 +136,11 @@ impl Operator {
         Ok(())
     }
 
-    /// A new key, for most calls.
+    /// A new key, or none.
     fn key(&mut self) -> Option<String> {
         self.keys += 1;
-        self.random.random_bool(0.6).then(|| format!("o{}-{}", self.id, self.keys))
+        let has_key = !self.random.random_bool(self.habits.without_key);
+        has_key.then(|| format!("o{}-{}", self.id, self.keys))
     }
 
     fn agents_wanted(&self) -> usize {
@@ -310,9 +331,9 @@ impl Operator {
             if !is_open && self.shared.is_over.load(Ordering::Relaxed) {
                 return None;
             }
-            // Longer than a master waits for its quorum, now and then.
-            let patience_max = if self.random.random_bool(0.2) { 8_000 } else { 2_000 };
-            let patience = Duration::from_millis(self.random.random_range(200..patience_max));
+            let is_patient = self.random.random_bool(self.habits.patient);
+            let patience = if is_patient { 8_000 } else { self.random.random_range(200..2_000) };
+            let patience = Duration::from_millis(patience);
             match send(&self.target, ask, patience).await {
                 Sent::Answered(answer) if answer.status.is_success() => {
                     return Some(Outcome::Accepted(answer));

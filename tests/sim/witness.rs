@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
+use resources::id::Term;
 use serde_json::json;
 
 use crate::checks::Broken;
@@ -23,6 +24,8 @@ const PATIENCE: Duration = Duration::from_millis(100);
 pub(crate) struct Rivals {
     pub(crate) deposed: u64,
     pub(crate) leader: u64,
+    /// The leader's.
+    pub(crate) term: Term,
     /// Any agent.
     pub(crate) agent_id: String,
 }

@@ -29,7 +29,12 @@ impl World {
             Some(Ambush::Removal) => self.new_remover().map(agent::name),
             Some(Ambush::Report) => self.hearer_of_failure().map(master::name),
             Some(Ambush::Rivals) => {
-                (rivals.is_some() && self.random.random_ratio(1, 50)).then(|| agent::name(1))
+                rivals.iter().for_each(|rivals| self.drive_between(rivals));
+                (rivals.is_some() && self.random.random_ratio(1, 300)).then(|| agent::name(1))
+            }
+            Some(Ambush::Proposal) => {
+                self.deafen_proposer();
+                None
             }
         };
         self.notes.lock().rivals = rivals;
@@ -63,6 +68,29 @@ impl World {
         self.leader()
     }
 
+    /// Drives an agent from one leader to the other without a restart, after which it would need
+    /// an entry in the log: the deposed one can welcome it then.
+    fn drive_between(&mut self, rivals: &Rivals) {
+        let agent = self.random.random_range(1..=self.climate.size.agents);
+        let has_left = self.notes.lock().obeyed(agent) == Some(rivals.term);
+        if self.random.random_ratio(1, 40) {
+            self.masters[if has_left { &rivals.leader } else { &rivals.deposed }].faults.cut();
+        }
+    }
+
+    /// A leader with entries on their way hears nothing more: the next one commits them, and
+    /// their callers wait here.
+    fn deafen_proposer(&mut self) {
+        let is_due = self.apart.is_empty() && self.random.random_ratio(1, 100);
+        let Some(id) = self.leader().filter(|_| is_due) else { return };
+        let status = self.running.lock()[&id].master.node().status();
+        if status.last_log > status.committed {
+            let until = self.elapsed() + self.some_time(3_000..6_000);
+            self.note(&format!("m{id} is deaf"));
+            self.part_from(&master::name(id), &self.peers(id), (false, true), until);
+        }
+    }
+
     fn rivals(&self) -> Option<Rivals> {
         let running = self.running.lock();
         let leading = running.iter().filter_map(|(id, running)| {
@@ -70,10 +98,10 @@ impl World {
             matches!(leadership, Leadership::Leading { .. }).then(|| (leadership.term(), *id))
         });
         let mut by_term: BTreeMap<_, _> = leading.collect();
-        let ((_, deposed), (_, leader)) = (by_term.pop_first()?, by_term.pop_last()?);
+        let ((_, deposed), (term, leader)) = (by_term.pop_first()?, by_term.pop_last()?);
         let node = running[&leader].master.node();
         let agent_id =
             node.read(|replica| Some(replica.state().agents().next()?.id.to_string()))?;
-        Some(Rivals { deposed, leader, agent_id })
+        Some(Rivals { deposed, leader, term, agent_id })
     }
 }

@@ -105,12 +105,12 @@ impl World {
     }
 
     /// The other masters' machines.
-    fn peers(&self, id: u64) -> Vec<String> {
+    pub(super) fn peers(&self, id: u64) -> Vec<String> {
         self.masters.keys().filter(|peer| **peer != id).map(|peer| master::name(*peer)).collect()
     }
 
     /// What a machine says is lost, or what it is told, or both.
-    fn part_from(
+    pub(super) fn part_from(
         &mut self,
         machine: &str,
         others: &[String],
