@@ -20,6 +20,8 @@ pub enum Drill {
     Partitions,
     /// Masters die one after the other.
     KillStorm,
+    /// Each leader dies as soon as it serves.
+    LeaderHunt,
     /// The leader dies.
     LeaderKill,
     /// The leader dies under a framework.
@@ -75,10 +77,11 @@ pub struct Result {
 impl Drill {
     /// All of them, those that try most first. Masters that were replaced came in as members, and
     /// cannot form a cluster anew as `masters-wiped` wants it: so that comes before.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Storm,
         Self::Partitions,
         Self::KillStorm,
+        Self::LeaderHunt,
         Self::LeaderKill,
         Self::FrameworkFailover,
         Self::AgentKill,
@@ -106,6 +109,7 @@ impl Drill {
             Self::Storm => "storm",
             Self::Partitions => "partitions",
             Self::KillStorm => "kill-storm",
+            Self::LeaderHunt => "leader-hunt",
             Self::LeaderKill => "leader-kill",
             Self::FrameworkFailover => "framework-failover",
             Self::ReplaceMembers => "replace-members",
@@ -130,6 +134,7 @@ impl Drill {
                 "Lines between masters, agents and clients, for up to half a minute"
             }
             Self::KillStorm => "A master dies every two seconds",
+            Self::LeaderHunt => "Each leader dies as soon as it serves",
             Self::LeaderKill => "The leader dies with calls in flight",
             Self::FrameworkFailover => "The leader dies under a framework with tasks on volumes",
             Self::ReplaceMembers => "Every master is replaced by another one with calls in flight",
@@ -149,7 +154,7 @@ impl Drill {
     #[must_use]
     pub const fn round_time(self) -> Duration {
         Duration::from_secs(match self {
-            Self::Storm | Self::KillStorm => 20,
+            Self::Storm | Self::KillStorm | Self::LeaderHunt => 20,
             Self::Partitions | Self::QuietLeader => 60,
             Self::DroppedPackets => 9,
             Self::ReplaceMembers | Self::DiskFull | Self::LostAnswers => 6,
@@ -184,6 +189,7 @@ impl Drill {
             Self::Storm => storm::Weather::Storm,
             Self::Partitions => storm::Weather::Partitions,
             Self::KillStorm => storm::Weather::Kills,
+            Self::LeaderHunt => storm::Weather::Hunt,
             _ => return self.run_rounds(plan).await,
         };
         let Plan { dir, time, record, .. } = plan.clone();
@@ -251,7 +257,9 @@ impl Drill {
             Self::DiskFull => on_agents(disk_full::run(agents).await?),
             Self::DroppedPackets => on_agents(dropped_packets::run(agents).await?),
             Self::LostAnswers => on_agents(lost_answers::run(agents).await?),
-            Self::Storm | Self::Partitions | Self::KillStorm => Result::default(),
+            Self::Storm | Self::Partitions | Self::KillStorm | Self::LeaderHunt => {
+                Result::default()
+            }
         })
     }
 }

@@ -215,7 +215,8 @@ fn line(part: &Part) -> String {
 fn end(run: &Run) -> Result<(), Failure> {
     let violations = run.violations();
     let operations = run.operations();
-    cli::print(&format!("{operations} operations checked, {} violations\n", violations.len()))?;
+    let (faults, count) = (run.notes.faults.len(), violations.len());
+    cli::print(&format!("{faults} faults, {operations} operations checked, {count} violations\n"))?;
     match violations.first() {
         None => Ok(()),
         Some(first) => Err(Failure::Refused(format!(

@@ -1,9 +1,9 @@
 //! Drill `storm`: whatever can break breaks, one thing after the other and at the same time, while
 //! many customers move disk about. Every answer they got must fit one order of their calls, and
-//! once nothing is broken everything must be in order again by itself. `partitions` and
-//! `kill-storm` are the same with one kind of fault. Next: `storm/fault.rs` (what breaks),
-//! `customer.rs` (who calls), `wire.rs` (the calls), `books.rs` (what must come out), `lists.rs`
-//! (what every list must say).
+//! once nothing is broken everything must be in order again by itself. `partitions`,
+//! `kill-storm` and `leader-hunt` are the same with one kind of fault. Next: `storm/fault.rs` (what
+//! breaks), `customer.rs` (who calls), `wire.rs` (the calls), `books.rs` (what must come out),
+//! `lists.rs` (what every list must say).
 
 mod books;
 mod customer;
@@ -54,6 +54,8 @@ pub enum Weather {
     Partitions,
     /// A master every two seconds.
     Kills,
+    /// Each leader as soon as it serves.
+    Hunt,
 }
 
 /// What to drill.
@@ -163,6 +165,8 @@ impl Storm {
         let end = Instant::now() + self.round_time;
         let mut count = 0;
         while Instant::now() < end {
+            // The calm is one in which somebody leads.
+            ground.leader().await?;
             let calm = self.weather.calm(&mut ground.rng);
             wait::some(calm).await;
             let view = View::new(ground, self.web.as_ref()).await;

@@ -79,6 +79,7 @@ impl Weather {
             Self::Storm => rng.random_range(200..1_500),
             Self::Partitions => rng.random_range(1_000..4_000),
             Self::Kills => 1_500,
+            Self::Hunt => rng.random_range(0..60),
         })
     }
 
@@ -86,6 +87,7 @@ impl Weather {
     pub(super) fn draw(self, rng: &mut impl Rng, view: &View) -> (Fault, Duration) {
         let fault = match self {
             Self::Kills => Fault::Killed(one_of(&view.masters, rng)),
+            Self::Hunt => Fault::Killed(vec![view.leader]),
             Self::Partitions if view.has_lines => lines(rng, view),
             Self::Storm if view.has_lines && rng.random_ratio(1, 2) => match rng.random_range(0..4)
             {
@@ -99,6 +101,7 @@ impl Weather {
         };
         let time = match (self, &fault) {
             (Self::Kills, _) => rng.random_range(0..500),
+            (Self::Hunt, _) => 0,
             (Self::Partitions, _) => rng.random_range(5_000..30_000),
             (Self::Storm, Fault::Killed(_)) => rng.random_range(0..2_500),
             (Self::Storm, _) => rng.random_range(300..5_000),
