@@ -150,8 +150,8 @@ impl Attempt<'_> {
     ) -> End {
         let mut silence_max = WELCOME_TIMEOUT;
         let mut deadline = Instant::now() + silence_max;
-        // The stream ends right behind a refusal, sooner than the core says how long to stay away.
-        let mut is_refused = false;
+        // The stream ends right behind a refusal or a farewell, sooner than the core has heard it.
+        let mut has_said_all = false;
         loop {
             tokio::select! {
                 biased;
@@ -172,7 +172,7 @@ impl Attempt<'_> {
                     }
                     None => return End::Lost("another session took its place".to_owned()),
                 },
-                envelope = incoming.next(), if !is_refused => {
+                envelope = incoming.next(), if !has_said_all => {
                     let envelope = match envelope {
                         Some(Ok(envelope)) => envelope,
                         Some(Err(status)) => return ended(&status),
@@ -183,7 +183,7 @@ impl Attempt<'_> {
                             if matches!(message, MasterMessage::Ping) {
                                 deadline = Instant::now() + silence_max;
                             }
-                            is_refused = matches!(message, MasterMessage::Refused { .. });
+                            has_said_all = is_last(&message);
                             self.driver.received(self.id, fence, message).await;
                         }
                         Err(error) => return End::Lost(error.to_string()),
@@ -195,6 +195,11 @@ impl Attempt<'_> {
             }
         }
     }
+}
+
+/// Whether a master ends the stream after it.
+const fn is_last(message: &MasterMessage) -> bool {
+    matches!(message, MasterMessage::Refused { .. } | MasterMessage::Unregistered)
 }
 
 /// How long a master wants this agent to let others pass, should the session be lost.

@@ -33,3 +33,14 @@ async fn lines_are_json_on_request_and_name_their_term() {
     assert_eq!(&created["span"]["term"], term);
     assert_eq!(created["span"]["agent_id"], dev.agent_id(0).await);
 }
+
+#[tokio::test]
+async fn agents_that_leave_in_order_do_not_warn() {
+    let dev = Dev::start(1, 3);
+    assert_success(&holdfast(&["dev", "stop", &format!("--dir={}", dev.dir().display())]));
+    for agent in 0..3 {
+        let log = fs::read_to_string(dev.cluster.log(Member::Agent(agent))).unwrap();
+        let (_, last) = log.split_once("the agent stops").unwrap();
+        assert!(!last.contains("WARN"), "{last}");
+    }
+}
