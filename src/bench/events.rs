@@ -133,6 +133,9 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
     }
     let before = processor::spent_by(&ground.pids);
     let expected = load(flags, &ground, &leader, &agents[0]).await? * u64::from(EVENTS_EACH);
+    if listening.try_join_next().is_some() {
+        return Err("a stream has ended: the term is over, or it fell too far behind".to_owned());
+    }
     let missing = |ear: &Arc<Ear>| expected.saturating_sub(ear.events.load(Ordering::Relaxed));
     let deadline = Instant::now() + LAST_MAX;
     while ears.iter().any(|ear| missing(ear) > 0) && Instant::now() < deadline {
