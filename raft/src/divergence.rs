@@ -16,6 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use proto::holdfast::raft as wire;
 use resources::id::LogIndex;
+use tokio::time::Instant;
 
 use crate::codec::{self, Undecodable};
 use crate::machine::Machine;
@@ -46,12 +47,19 @@ pub struct Compared {
 pub(crate) struct Audited<M: Machine> {
     pub(crate) state: StateMachine<M>,
     told: Mutex<Option<Digests>>,
+    /// How long it took to make those.
+    took: Mutex<Duration>,
     divergences: AtomicU64,
 }
 
 impl<M: Machine> Audited<M> {
     pub(crate) fn new(state: StateMachine<M>) -> Self {
-        Self { state, told: Mutex::default(), divergences: AtomicU64::new(0) }
+        Self {
+            state,
+            told: Mutex::default(),
+            took: Mutex::default(),
+            divergences: AtomicU64::new(0),
+        }
     }
 
     pub(crate) fn compared(&self) -> Compared {
@@ -68,7 +76,9 @@ impl<M: Machine> Audited<M> {
             Capture::Later(later) => tokio::time::timeout(PATIENCE, later).await.ok()?.ok()?,
             Capture::Passed => return None,
         };
+        let began = Instant::now();
         let digests = self.state.digests(taken).await.ok()??;
+        *self.took.lock() = began.elapsed();
         *self.told.lock() = Some(digests.clone());
         Some(digests)
     }

@@ -25,6 +25,8 @@ use crate::types::{Raft, Vote};
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Of the time between two comparisons at most this part goes to digesting.
 const SHARE: u32 = 50;
+/// But they are no more than so many intervals apart: one digest may have been slow by chance.
+const INTERVALS_MAX: u32 = 30;
 /// How far ahead the entry lies, in the looks that measure how fast entries come.
 const LOOKS_AHEAD: u64 = 5;
 /// How long the entry is waited for, in the same looks.
@@ -52,19 +54,24 @@ struct Jury {
 impl<M: Machine> Auditor<M> {
     /// Never returns.
     pub(crate) async fn run(self) {
-        let (mut pause, mut is_disputed) = (self.every, false);
+        let (mut rests_since, mut is_disputed) = (Instant::now(), false);
         loop {
-            tokio::time::sleep(pause).await;
-            let Some(jury) = self.jury() else { continue };
+            tokio::time::sleep(self.every).await;
+            let Some(jury) = self.jury() else {
+                // A new leader has other work first.
+                rests_since = Instant::now();
+                continue;
+            };
+            if rests_since.elapsed() < self.rest() {
+                continue;
+            }
             let index = self.place().await;
-            let began = Instant::now();
             // What is dropped asks for nothing: the next question replaces this one everywhere.
             let told = tokio::select! {
                 told = self.ask(&jury, index) => told,
                 () = self.missed(index) => continue,
             };
-            // How long the own digesting takes, and a little more.
-            pause = self.every.max(began.elapsed().min(PATIENCE) * SHARE / 10);
+            rests_since = Instant::now();
             let verdict = weigh(&jury.voters, &told);
             if verdict == Verdict::Disputed && !is_disputed {
                 tracing::error!(
@@ -78,6 +85,11 @@ impl<M: Machine> Auditor<M> {
                 self.convict(&jury, &members, &told, &right).await;
             }
         }
+    }
+
+    /// Time between two comparisons, by what the last one took here.
+    fn rest(&self) -> Duration {
+        (*self.audited.took.lock() * SHARE).min(self.every * INTERVALS_MAX)
     }
 
     /// Everybody else, while this node leads and there is somebody else.
