@@ -34,6 +34,8 @@ use crate::state::{Agent, State};
 const DEPARTURES_PER_COMMAND_MAX: usize = 1_024;
 /// Commands about single agents that may be under way.
 const PROPOSED_MAX: usize = 512;
+/// When no agent has come back for this part of a ping timeout, the line has ended.
+const LULLS_PER_PING: u32 = 15;
 
 /// What is known of all agents' presence.
 #[derive(Debug)]
@@ -48,6 +50,8 @@ pub(super) struct Liveness {
     is_lame: bool,
     /// Agents that have had a session since it began.
     seen: BTreeSet<AgentId>,
+    /// When they were last found to be more, and how many then.
+    last_growth: (Timestamp, usize),
     /// Here, says the log, and without a session; by the beginning of that.
     silent: Timers,
     /// Away, and without a session; by the time at which they are unreachable.
@@ -71,6 +75,7 @@ impl Liveness {
             is_to_sweep: false,
             is_lame: false,
             seen: BTreeSet::new(),
+            last_growth: (Timestamp::default(), 0),
             silent: Timers::default(),
             away: Timers::default(),
             astray: BTreeSet::new(),
@@ -154,7 +159,7 @@ impl Liveness {
         if std::mem::take(&mut self.is_lame) {
             self.begin_anew(now);
         }
-        if self.is_to_sweep && now.since(self.began_at) >= self.pings.interval {
+        if self.is_to_sweep && self.has_waited(now) {
             self.is_to_sweep = false;
             self.sweep(state, is_live);
         }
@@ -163,6 +168,16 @@ impl Liveness {
         actions.extend(self.removals(state, now));
         actions.extend(self.drained(state));
         actions
+    }
+
+    /// Whether agents have had their time to come back: one ping timeout, and up to another one
+    /// while they still come. Who stands in line is not away.
+    fn has_waited(&mut self, now: Timestamp) -> bool {
+        if self.seen.len() > self.last_growth.1 {
+            self.last_growth = (now, self.seen.len());
+        }
+        let is_lull = now.since(self.last_growth.0) >= self.pings.interval / LULLS_PER_PING;
+        now.since(self.began_at) >= self.pings.interval * if is_lull { 1 } else { 2 }
     }
 
     /// Agents that have not come back since this leader began.
