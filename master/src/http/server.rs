@@ -49,6 +49,9 @@ const WAITING_CONNECTIONS_MAX: u32 = 16_384;
 /// Bytes that an HTTP/1.1 connection holds each way: the longest head of a request, and what waits
 /// for a slow reader.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
+/// Streams of an HTTP/2 connection. All of them may be given up before a busy master has looked at
+/// them; beyond that it is an attack, and the connection ends.
+const STREAMS_MAX: u16 = 200;
 
 /// Where requests are answered.
 #[derive(Clone)]
@@ -325,7 +328,9 @@ async fn serve(
         .http2()
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIME_MAX);
+        .keep_alive_timeout(PING_TIME_MAX)
+        .max_concurrent_streams(u32::from(STREAMS_MAX))
+        .max_pending_accept_reset_streams(usize::from(STREAMS_MAX));
     let connection = builder.serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
