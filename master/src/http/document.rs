@@ -16,6 +16,8 @@ use http::header::CONTENT_TYPE;
 const PIECE_ELEMENTS: usize = 256;
 /// Pieces that are made at a time: as many as there are processors on a small machine.
 const PIECES_AT_ONCE: usize = 4;
+/// Most room that is made for a piece before it is needed.
+const FORESEEN_BYTES_MAX: usize = 1 << 20;
 
 /// Prints the element at a place of its list.
 type Print = Arc<dyn Fn(usize, &mut Vec<u8>) + Send + Sync>;
@@ -100,11 +102,16 @@ impl Part {
         match self {
             Self::Text(text) => out.extend_from_slice(&text),
             Self::List(print, places, joined) => {
-                for place in places {
+                let begin = out.len();
+                for place in places.clone() {
                     if joined == Joined::ByCommas && place > 0 {
                         out.push(b',');
                     }
                     print(place, out);
+                    if place == places.start {
+                        // The others are much like it.
+                        out.reserve(((out.len() - begin) * places.len()).min(FORESEEN_BYTES_MAX));
+                    }
                 }
             }
         }
