@@ -323,8 +323,8 @@ impl Bench {
     ) -> Result<(), String> {
         let now = self.resident(leader)?;
         let grown = now.saturating_sub(*before) * 1024;
-        let each = grown / u64::try_from(count.max(1)).unwrap_or(u64::MAX);
         *before = now;
+        let Some(each) = grown.checked_div(count as u64) else { return Ok(()) };
         say(&format!("leader: {now} KiB resident, {each} B more per {noun}"))
     }
 }
