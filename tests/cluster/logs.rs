@@ -3,9 +3,11 @@
 use std::fs;
 
 use chaos::cluster::Member;
+use chaos::process::Signal;
+use chaos::wait;
 use serde_json::Value;
 
-use crate::harness::{Dev, assert_success, command, errors, holdfast, reserved, volume};
+use crate::harness::{DEADLINE, Dev, assert_success, command, errors, holdfast, reserved, volume};
 
 #[tokio::test]
 async fn lines_are_json_on_request_and_name_their_term() {
@@ -43,4 +45,23 @@ async fn agents_that_leave_in_order_do_not_warn() {
         let (_, last) = log.split_once("the agent stops").unwrap();
         assert!(!last.contains("WARN"), "{last}");
     }
+}
+
+/// The log of a process, once these words stand in it.
+async fn log_with(dev: &Dev, member: Member, words: &str) -> String {
+    let look = async || {
+        let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
+        if log.contains(words) { Ok(log) } else { Err("not yet".to_owned()) }
+    };
+    wait::until(words, DEADLINE, look).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_leader_says_that_it_has_lost_its_majority() {
+    let dev = Dev::start(3, 0);
+    let leader = Member::Master(dev.leader().await);
+    for other in dev.cluster.members().filter(|member| *member != leader) {
+        dev.cluster.signal(other, Signal::KILL).unwrap();
+    }
+    log_with(&dev, leader, "no majority of the masters answers").await;
 }

@@ -302,7 +302,7 @@ impl Leader {
 
     fn ticked(&mut self, events: &mut Vec<Event>) {
         let acknowledged = self.node.status().last_quorum_ack;
-        self.has_quorum = self.following.look(acknowledged, self.config.election_timeout_max);
+        self.look_for_quorum(acknowledged);
         events.extend(self.waiting.sweep());
         self.counts.send_if_modified(|known| {
             let is_news = **known != *self.core.counts();

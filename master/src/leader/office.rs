@@ -85,6 +85,19 @@ impl Leader {
         }
     }
 
+    /// Takes note of the time since a quorum last acknowledged this leader, if it leads.
+    pub(super) fn look_for_quorum(&mut self, acknowledged: Option<Duration>) {
+        let has_quorum = self.following.look(acknowledged, self.config.election_timeout_max);
+        let had_quorum = std::mem::replace(&mut self.has_quorum, has_quorum);
+        // The end of a term has a line of its own.
+        let Some((term, silent)) = self.core.term().zip(acknowledged) else { return };
+        if had_quorum && !has_quorum {
+            tracing::warn!(%term, ?silent, "no majority of the masters answers: nothing is served");
+        } else if has_quorum && !had_quorum {
+            tracing::info!(%term, "a majority of the masters answers again");
+        }
+    }
+
     /// Tells the edges who leads.
     pub(super) fn publish(&self) {
         let now = match *self.raft.borrow() {
