@@ -1,7 +1,7 @@
 //! Logs and panics of this process. Lines go to standard error; `HOLDFAST_LOG` filters them, and
 //! `HOLDFAST_LOG_FORMAT` says how they look.
 
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Write};
 
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -56,7 +56,7 @@ pub(crate) fn start(default: &str) -> Result<Filter, Failure> {
         ))
     })?;
     let (filter, handle) = reload::Layer::new(filter);
-    let lines = fmt::layer().with_writer(|| Above);
+    let lines = fmt::layer().with_writer(|| OneLine);
     let lines = match std::env::var(FORMAT_VARIABLE).unwrap_or_default().as_str() {
         "" | "text" => lines.compact().with_ansi(io::stderr().is_terminal()).boxed(),
         "json" => lines.json().flatten_event(true).with_span_list(false).boxed(),
@@ -68,6 +68,22 @@ pub(crate) fn start(default: &str) -> Result<Filter, Failure> {
     };
     tracing_subscriber::registry().with(filter).with(lines).init();
     Ok(Filter { handle, directives: directives.to_owned(), level: edge::verbosity::level() })
+}
+
+/// Takes one event at a time, and keeps it on one line: a line break in a client's label would
+/// begin a line that the client has written.
+struct OneLine;
+
+impl Write for OneLine {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event);
+        let line = text.trim_end_matches('\n').replace('\n', r"\n").replace('\r', r"\r") + "\n";
+        Above.write_all(line.as_bytes()).map(|()| event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Above.flush()
+    }
 }
 
 /// A panic anywhere ends the process: state half changed must not be served.

@@ -5,7 +5,7 @@ use std::fs;
 use chaos::cluster::Member;
 use chaos::process::Signal;
 use chaos::wait;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::harness::{DEADLINE, Dev, assert_success, command, errors, holdfast, reserved, volume};
 
@@ -64,4 +64,17 @@ async fn a_leader_says_that_it_has_lost_its_majority() {
         dev.cluster.signal(other, Signal::KILL).unwrap();
     }
     log_with(&dev, leader, "no majority of the masters answers").await;
+}
+
+#[tokio::test]
+async fn a_label_begins_no_line() {
+    let dev = Dev::start(1, 1);
+    for (kind, mut resource) in
+        [("RESERVE_RESOURCES", reserved("disk", 64.0)), ("CREATE_VOLUMES", volume("v1", 64.0))]
+    {
+        resource["reservations"][0]["labels"] = json!({"labels": [{"key": "a\nforged"}]});
+        dev.call(0, kind, &[resource]).await.expect(kind, 202, "");
+    }
+    let log = log_with(&dev, Member::Master(0), "forged").await;
+    assert!(log.contains(r"a\nforged") && !log.contains("\nforged"), "{log}");
 }
