@@ -1,7 +1,7 @@
 //! Keeps one stream to the leading master: finds it, registers, and looks again when the stream
 //! ends, a ping is late, or the core gives it up. Decides nothing about orders. Next: `http.rs`.
 //!
-//! One WARN per outage, one INFO when it is over. Whom to ask and when is in
+//! One WARN per outage that lasts, one INFO when it is over. Whom to ask and when is in
 //! `session/seeker.rs`, on which connection in `session/lines.rs`. The core hears of a stream
 //! only once a leading master has opened it, so that a search costs the agent no registration.
 
@@ -23,6 +23,7 @@ use tracing::debug;
 use proto::convert::agent as convert;
 use proto::holdfast::agent::agent_service_client::AgentServiceClient;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
+use resources::id::Term;
 use resources::message::MasterMessage;
 
 pub use self::lines::{Lines, Wire};
@@ -152,6 +153,7 @@ impl Attempt<'_> {
         let mut deadline = Instant::now() + silence_max;
         // The stream ends right behind a refusal or a farewell, sooner than the core has heard it.
         let mut has_said_all = false;
+        let mut term = Term::default();
         loop {
             tokio::select! {
                 biased;
@@ -159,7 +161,7 @@ impl Attempt<'_> {
                     Some(Signal::Registered { agent_id, ping_interval }) => {
                         silence_max = ping_interval.saturating_mul(SILENT_INTERVALS);
                         deadline = Instant::now() + silence_max;
-                        seeker.registered(target, agent_id.as_str());
+                        seeker.registered(target, agent_id.as_str(), term);
                     }
                     Some(Signal::Close { reason, pause: Pause::Short }) => {
                         return End::Lost(reason);
@@ -183,7 +185,7 @@ impl Attempt<'_> {
                             if matches!(message, MasterMessage::Ping) {
                                 deadline = Instant::now() + silence_max;
                             }
-                            has_said_all = is_last(&message);
+                            (term, has_said_all) = (fence.term, is_last(&message));
                             self.driver.received(self.id, fence, message).await;
                         }
                         Err(error) => return End::Lost(error.to_string()),

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use resources::id::Term;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
@@ -145,11 +146,9 @@ impl Seeker {
     }
 
     /// The search is over: this master leads.
-    pub(super) fn registered(&mut self, target: &Address, agent_id: &str) {
-        if self.is_first || self.is_told {
-            let after = self.since.map(|since| since.elapsed()).unwrap_or_default();
-            info!(agent_id, master = %target, ?after, "registered");
-        }
+    pub(super) fn registered(&mut self, target: &Address, agent_id: &str, term: Term) {
+        let after = self.since.map(|since| since.elapsed()).unwrap_or_default();
+        info!(agent_id, term = term.0, master = %target, ?after, "registered");
         self.last = Some(target.clone());
         self.is_first = false;
         self.is_told = false;
@@ -227,9 +226,11 @@ impl Seeker {
         let since = *self.since.get_or_insert(now);
         self.failures = self.failures.saturating_add(1);
         let was_registered = self.failures == 1 && !self.is_first;
-        // Masters that were started together with this agent have an election before them.
-        let is_early = self.is_first && now.duration_since(since) < FAST_FOR;
-        if was_registered || (self.failures >= self.round() && !is_early) {
+        if was_registered {
+            info!(master = %target, reason, "the session has ended");
+        }
+        // An election or a handover is nothing to warn of.
+        if self.failures >= self.round() && now.duration_since(since) >= FAST_FOR {
             self.tell(target, reason);
         }
         if was_registered && !self.turn.is_zero() {
@@ -268,164 +269,4 @@ fn doubled(least: Duration, times: u32, most: Duration) -> Duration {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn address(text: &str) -> Address {
-        text.parse().unwrap()
-    }
-
-    fn seeker(masters: &[&str]) -> Seeker {
-        Seeker::new(masters.iter().map(|text| address(text)).collect(), 1)
-    }
-
-    fn lost() -> End {
-        End::Lost("no leader elected".to_owned())
-    }
-
-    #[test]
-    fn all_masters_at_once_then_fast_then_slow() {
-        let mut seeker = seeker(&["a:1", "b:1", "c:1"]);
-        let begin = Instant::now();
-        let mut asked = Vec::new();
-        for _ in 0..3 {
-            let target = seeker.target();
-            let pause = seeker.next(&target, lost(), begin).unwrap();
-            asked.push(target.to_string());
-            assert_eq!(pause.is_zero(), asked.len() < 3);
-        }
-        asked.sort();
-        assert_eq!(asked, ["a:1", "b:1", "c:1"]);
-        let mut pause_at = |after: Duration| {
-            let target = seeker.target();
-            seeker.next(&target, lost(), begin + after).unwrap()
-        };
-        for _ in 0..50 {
-            let pause = pause_at(Duration::from_millis(1_999));
-            assert!((PAUSE_FAST_MIN..=PAUSE_FAST_MAX).contains(&pause), "{pause:?}");
-        }
-        let slow: Vec<Duration> = (0..50).map(|_| pause_at(FAST_FOR)).collect();
-        assert!((PAUSE_SLOW_MIN / 2..=PAUSE_SLOW_MIN).contains(&slow[0]), "{slow:?}");
-        let settled = PAUSE_SLOW_MAX / 2..=PAUSE_SLOW_MAX;
-        assert!(slow[10..].iter().all(|pause| settled.contains(pause)), "{slow:?}");
-        seeker.registered(&address("a:1"), "S0");
-        assert_eq!(seeker.target(), address("b:1"), "the lost one comes last");
-        assert!(seeker.next(&address("b:1"), lost(), begin).unwrap().is_zero(), "anew");
-    }
-
-    #[test]
-    fn hints_are_followed_at_once() {
-        let mut seeker = seeker(&["a:1", "b:1", "c:1"]);
-        let now = Instant::now();
-        let (first, leader) = (address("a:1"), address("elsewhere:9"));
-        assert!(seeker.next(&first, End::NotLeading(leader.clone()), now).unwrap().is_zero());
-        assert_eq!(seeker.target(), leader);
-
-        // Dead: nobody's word counts for a moment, then it does again.
-        seeker.next(&leader, End::Unreachable("refused".to_owned()), now).unwrap();
-        for _ in 0..5 {
-            seeker.next(&first, End::NotLeading(leader.clone()), now).unwrap();
-            assert_ne!(seeker.target(), leader);
-        }
-        seeker.next(&first, End::NotLeading(leader.clone()), now + HOLD_DOWN).unwrap();
-        assert_eq!(seeker.target(), leader);
-    }
-
-    /// One of three is dead: it costs no pause, and with all of them dead each round has one.
-    #[test]
-    fn unreachable_masters_cost_no_pause() {
-        let mut seeker = seeker(&["a:1", "b:1", "c:1"]);
-        let now = Instant::now();
-        let refused = || End::Unreachable("refused".to_owned());
-        let mut pauses = 0;
-        for _ in 0..30 {
-            let target = seeker.target();
-            pauses += u32::from(!seeker.next(&target, refused(), now).unwrap().is_zero());
-        }
-        assert_eq!(pauses, 10, "one a round");
-        for _ in 0..30 {
-            let target = seeker.target();
-            let is_dead = target == address("b:1");
-            let end = if is_dead { refused() } else { lost() };
-            let pause = seeker.next(&target, end, now).unwrap();
-            assert_eq!(pause.is_zero(), is_dead, "{target}");
-        }
-    }
-
-    #[test]
-    fn masters_that_point_at_each_other_are_not_followed_without_pause() {
-        let mut seeker = seeker(&["a:1", "b:1"]);
-        let now = Instant::now();
-        let (a, b) = (address("a:1"), address("b:1"));
-        let mut hops = 0;
-        while seeker.next(&a, End::NotLeading(b.clone()), now).unwrap().is_zero() {
-            hops += 1;
-        }
-        assert!(hops <= HINTS_MAX + 2, "{hops}");
-        assert!(seeker.next(&a, End::NotLeading(b.clone()), now).unwrap().is_zero(), "anew");
-        assert!(seeker.next(&a, End::NotLeading(a.clone()), now).is_ok_and(|p| !p.is_zero()));
-    }
-
-    #[test]
-    fn patience_grows_with_the_rounds() {
-        let mut seeker = seeker(&["a:1", "b:1"]);
-        let now = Instant::now();
-        assert_eq!(seeker.patience(), Patience { connect: CONNECT_MIN, answer: ANSWER_MIN });
-        for _ in 0..20 {
-            let target = seeker.target();
-            seeker.next(&target, lost(), now).unwrap();
-        }
-        assert_eq!(seeker.patience(), Patience { connect: CONNECT_MAX, answer: ANSWER_MAX });
-    }
-
-    /// A new leader to which all agents come at once answers late: those that give up and ask
-    /// again would be its undoing.
-    #[test]
-    fn new_leader_is_waited_for_and_the_lost_one_is_not() {
-        let mut seeker = seeker(&["a:1", "b:1"]);
-        let (a, b, now) = (address("a:1"), address("b:1"), Instant::now());
-        seeker.registered(&a, "S0");
-        assert_eq!(seeker.target(), b);
-        seeker.next(&b, End::NotLeading(a.clone()), now).unwrap();
-        assert_eq!(seeker.target(), a);
-        assert_eq!(seeker.patience().answer, ANSWER_MIN, "it was lost a moment ago");
-        let other = address("elsewhere:9");
-        seeker.next(&a, End::NotLeading(other.clone()), now).unwrap();
-        assert_eq!(seeker.target(), other);
-        assert_eq!(seeker.patience().answer, ANSWER_NAMED_MIN);
-    }
-
-    #[test]
-    fn who_is_turned_away_comes_when_it_was_told() {
-        let mut seeker = seeker(&["a:1", "b:1"]);
-        let (told, now) = (Duration::from_secs(3), Instant::now());
-        for _ in 0..20 {
-            let end = End::TurnedAway("many register".to_owned(), told);
-            let pause = seeker.next(&address("a:1"), end, now).unwrap();
-            assert!((told..=told.mul_f64(1.5)).contains(&pause), "{pause:?}");
-            assert_eq!(seeker.target(), address("a:1"));
-        }
-    }
-
-    #[test]
-    fn refusals_back_off_to_a_minute() {
-        let mut seeker = seeker(&["a:1"]);
-        let refused = || End::Refused("not authorized".to_owned());
-        let now = Instant::now();
-        let mut pause = || seeker.next(&address("a:1"), refused(), now).unwrap();
-        assert!(pause() <= PAUSE_REFUSED_MIN);
-        let last = (0..20).map(|_| pause()).max().unwrap();
-        assert!((PAUSE_REFUSED_MAX / 2..=PAUSE_REFUSED_MAX).contains(&last), "{last:?}");
-    }
-
-    #[test]
-    fn a_lost_session_waits_for_its_turn_once() {
-        let masters: Vec<Address> = ["a:1", "b:1", "c:1"].map(|it| it.parse().unwrap()).into();
-        let (mut seeker, turn) = (Seeker::new(masters.clone(), 1), Duration::from_secs(7));
-        seeker.offered(turn);
-        seeker.registered(&masters[0], "c-S0");
-        let pauses =
-            [0, 1].map(|at| seeker.next(&masters[at], End::Lost(String::new()), Instant::now()));
-        assert_eq!(pauses, [Ok(turn), Ok(Duration::ZERO)]);
-    }
-}
+mod tests;

@@ -13,7 +13,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 use proto::holdfast::agent::agent_service_server::{AgentService, AgentServiceServer};
-use resources::id::{AgentId, ClusterId, Incarnation, OperationId, Seq, Term};
+use resources::id::{AgentId, ClusterId, Incarnation, OperationId, Seq};
 use resources::message::{AgentMessage, Fence, Order, Registration};
 use resources::operation::Operation;
 use resources::parse;

@@ -1,0 +1,172 @@
+//! Whom a seeker asks, and when, after each kind of end.
+
+use super::*;
+
+fn address(text: &str) -> Address {
+    text.parse().unwrap()
+}
+
+fn seeker(masters: &[&str]) -> Seeker {
+    Seeker::new(masters.iter().map(|text| address(text)).collect(), 1)
+}
+
+fn lost() -> End {
+    End::Lost("no leader elected".to_owned())
+}
+
+#[test]
+fn only_an_outage_that_lasts_is_warned_of() {
+    let (mut seeker, master, lost_at) = (seeker(&["a:1"]), address("a:1"), Instant::now());
+    seeker.registered(&master, "S0", Term(1));
+    let told = [Duration::ZERO, FAST_FOR / 2, FAST_FOR].map(|after| {
+        seeker.next(&master, lost(), lost_at + after).unwrap();
+        seeker.is_told
+    });
+    assert_eq!(told, [false, false, true]);
+}
+
+#[test]
+fn all_masters_at_once_then_fast_then_slow() {
+    let mut seeker = seeker(&["a:1", "b:1", "c:1"]);
+    let begin = Instant::now();
+    let mut asked = Vec::new();
+    for _ in 0..3 {
+        let target = seeker.target();
+        let pause = seeker.next(&target, lost(), begin).unwrap();
+        asked.push(target.to_string());
+        assert_eq!(pause.is_zero(), asked.len() < 3);
+    }
+    asked.sort();
+    assert_eq!(asked, ["a:1", "b:1", "c:1"]);
+    let mut pause_at = |after: Duration| {
+        let target = seeker.target();
+        seeker.next(&target, lost(), begin + after).unwrap()
+    };
+    for _ in 0..50 {
+        let pause = pause_at(Duration::from_millis(1_999));
+        assert!((PAUSE_FAST_MIN..=PAUSE_FAST_MAX).contains(&pause), "{pause:?}");
+    }
+    let slow: Vec<Duration> = (0..50).map(|_| pause_at(FAST_FOR)).collect();
+    assert!((PAUSE_SLOW_MIN / 2..=PAUSE_SLOW_MIN).contains(&slow[0]), "{slow:?}");
+    let settled = PAUSE_SLOW_MAX / 2..=PAUSE_SLOW_MAX;
+    assert!(slow[10..].iter().all(|pause| settled.contains(pause)), "{slow:?}");
+    seeker.registered(&address("a:1"), "S0", Term(1));
+    assert_eq!(seeker.target(), address("b:1"), "the lost one comes last");
+    assert!(seeker.next(&address("b:1"), lost(), begin).unwrap().is_zero(), "anew");
+}
+
+#[test]
+fn hints_are_followed_at_once() {
+    let mut seeker = seeker(&["a:1", "b:1", "c:1"]);
+    let now = Instant::now();
+    let (first, leader) = (address("a:1"), address("elsewhere:9"));
+    assert!(seeker.next(&first, End::NotLeading(leader.clone()), now).unwrap().is_zero());
+    assert_eq!(seeker.target(), leader);
+
+    // Dead: nobody's word counts for a moment, then it does again.
+    seeker.next(&leader, End::Unreachable("refused".to_owned()), now).unwrap();
+    for _ in 0..5 {
+        seeker.next(&first, End::NotLeading(leader.clone()), now).unwrap();
+        assert_ne!(seeker.target(), leader);
+    }
+    seeker.next(&first, End::NotLeading(leader.clone()), now + HOLD_DOWN).unwrap();
+    assert_eq!(seeker.target(), leader);
+}
+
+/// One of three is dead: it costs no pause, and with all of them dead each round has one.
+#[test]
+fn unreachable_masters_cost_no_pause() {
+    let mut seeker = seeker(&["a:1", "b:1", "c:1"]);
+    let now = Instant::now();
+    let refused = || End::Unreachable("refused".to_owned());
+    let mut pauses = 0;
+    for _ in 0..30 {
+        let target = seeker.target();
+        pauses += u32::from(!seeker.next(&target, refused(), now).unwrap().is_zero());
+    }
+    assert_eq!(pauses, 10, "one a round");
+    for _ in 0..30 {
+        let target = seeker.target();
+        let is_dead = target == address("b:1");
+        let end = if is_dead { refused() } else { lost() };
+        let pause = seeker.next(&target, end, now).unwrap();
+        assert_eq!(pause.is_zero(), is_dead, "{target}");
+    }
+}
+
+#[test]
+fn masters_that_point_at_each_other_are_not_followed_without_pause() {
+    let mut seeker = seeker(&["a:1", "b:1"]);
+    let now = Instant::now();
+    let (a, b) = (address("a:1"), address("b:1"));
+    let mut hops = 0;
+    while seeker.next(&a, End::NotLeading(b.clone()), now).unwrap().is_zero() {
+        hops += 1;
+    }
+    assert!(hops <= HINTS_MAX + 2, "{hops}");
+    assert!(seeker.next(&a, End::NotLeading(b.clone()), now).unwrap().is_zero(), "anew");
+    assert!(seeker.next(&a, End::NotLeading(a.clone()), now).is_ok_and(|p| !p.is_zero()));
+}
+
+#[test]
+fn patience_grows_with_the_rounds() {
+    let mut seeker = seeker(&["a:1", "b:1"]);
+    let now = Instant::now();
+    assert_eq!(seeker.patience(), Patience { connect: CONNECT_MIN, answer: ANSWER_MIN });
+    for _ in 0..20 {
+        let target = seeker.target();
+        seeker.next(&target, lost(), now).unwrap();
+    }
+    assert_eq!(seeker.patience(), Patience { connect: CONNECT_MAX, answer: ANSWER_MAX });
+}
+
+/// A new leader to which all agents come at once answers late: those that give up and ask
+/// again would be its undoing.
+#[test]
+fn new_leader_is_waited_for_and_the_lost_one_is_not() {
+    let mut seeker = seeker(&["a:1", "b:1"]);
+    let (a, b, now) = (address("a:1"), address("b:1"), Instant::now());
+    seeker.registered(&a, "S0", Term(1));
+    assert_eq!(seeker.target(), b);
+    seeker.next(&b, End::NotLeading(a.clone()), now).unwrap();
+    assert_eq!(seeker.target(), a);
+    assert_eq!(seeker.patience().answer, ANSWER_MIN, "it was lost a moment ago");
+    let other = address("elsewhere:9");
+    seeker.next(&a, End::NotLeading(other.clone()), now).unwrap();
+    assert_eq!(seeker.target(), other);
+    assert_eq!(seeker.patience().answer, ANSWER_NAMED_MIN);
+}
+
+#[test]
+fn who_is_turned_away_comes_when_it_was_told() {
+    let mut seeker = seeker(&["a:1", "b:1"]);
+    let (told, now) = (Duration::from_secs(3), Instant::now());
+    for _ in 0..20 {
+        let end = End::TurnedAway("many register".to_owned(), told);
+        let pause = seeker.next(&address("a:1"), end, now).unwrap();
+        assert!((told..=told.mul_f64(1.5)).contains(&pause), "{pause:?}");
+        assert_eq!(seeker.target(), address("a:1"));
+    }
+}
+
+#[test]
+fn refusals_back_off_to_a_minute() {
+    let mut seeker = seeker(&["a:1"]);
+    let refused = || End::Refused("not authorized".to_owned());
+    let now = Instant::now();
+    let mut pause = || seeker.next(&address("a:1"), refused(), now).unwrap();
+    assert!(pause() <= PAUSE_REFUSED_MIN);
+    let last = (0..20).map(|_| pause()).max().unwrap();
+    assert!((PAUSE_REFUSED_MAX / 2..=PAUSE_REFUSED_MAX).contains(&last), "{last:?}");
+}
+
+#[test]
+fn a_lost_session_waits_for_its_turn_once() {
+    let masters: Vec<Address> = ["a:1", "b:1", "c:1"].map(|it| it.parse().unwrap()).into();
+    let (mut seeker, turn) = (Seeker::new(masters.clone(), 1), Duration::from_secs(7));
+    seeker.offered(turn);
+    seeker.registered(&masters[0], "c-S0", Term(1));
+    let pauses =
+        [0, 1].map(|at| seeker.next(&masters[at], End::Lost(String::new()), Instant::now()));
+    assert_eq!(pauses, [Ok(turn), Ok(Duration::ZERO)]);
+}
