@@ -230,7 +230,9 @@ pub(crate) fn snapshot(
     view: Option<&View>,
 ) -> Map<String, Value> {
     let named = |sample: Sample| Some((sample.mesos?, sample.value.into()));
-    samples(uptime, progress, view).into_iter().filter_map(named).collect()
+    let system =
+        edge::system::gauges().into_iter().map(|(name, value)| (name.into(), value.into()));
+    samples(uptime, progress, view).into_iter().filter_map(named).chain(system).collect()
 }
 
 /// The text form of Prometheus (exposition format 0.0.4).
@@ -277,5 +279,6 @@ mod tests {
         let snapshot = snapshot(Duration::from_millis(1500), &progress, None);
         assert_eq!(snapshot["slave/registered"], 0.0);
         assert_eq!(snapshot["slave/uptime_secs"], 1.5);
+        assert!(snapshot["system/cpus_total"].as_f64() >= Some(1.0));
     }
 }

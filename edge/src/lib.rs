@@ -2,11 +2,12 @@
 //! URL and the content types of a request say, files that are shown, and how much is logged (spec
 //! §5.2, §6, §9). Must not know what either of them is.
 //!
-//! Reading order: [`auth`], [`given`], [`form`], [`media`], [`files`], [`verbosity`].
+//! Reading order: [`auth`], [`given`], [`form`], [`media`], [`files`], [`system`], [`verbosity`].
 
 pub mod auth;
 pub mod files;
 pub mod form;
 pub mod given;
 pub mod media;
+pub mod system;
 pub mod verbosity;
