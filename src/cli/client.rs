@@ -262,12 +262,13 @@ impl Client {
     /// Sends until some master answers, at most [`PATIENCE`] long.
     async fn send(&mut self, request: &Request<'_>) -> Result<Answer, Failure> {
         let begin = Instant::now();
-        let mut place = 0;
+        let mut in_turn = self.masters.clone().into_iter().cycle();
+        let mut next = move || in_turn.next().unwrap_or_default();
         // Whether some attempt may have been executed.
         let mut is_unknown = false;
         let mut url = match &self.leader {
             Some((address, _)) => self.url(address, request.path),
-            None => self.url(&self.masters[place], request.path),
+            None => self.url(&next(), request.path),
         };
         // Somebody else can be asked, or has said that this is the one.
         let mut may_be_left = self.masters.len() > 1;
@@ -306,8 +307,7 @@ impl Client {
             if is_late {
                 return Err(self.no_leader(request, &reason, is_unknown));
             }
-            url = self.url(&self.masters[place], request.path);
-            place = (place + 1) % self.masters.len();
+            url = self.url(&next(), request.path);
             may_be_left = self.masters.len() > 1;
             tokio::time::sleep(PAUSE).await;
         }
