@@ -153,7 +153,7 @@ impl Client {
         format!("{}://{address}{path}", self.scheme)
     }
 
-    /// The masters that were given.
+    /// The masters that were given, and then those that it has learnt of.
     pub(crate) fn masters(&self) -> &[String] {
         &self.masters
     }

@@ -1,12 +1,12 @@
-//! `holdfast status`: every master given, whether they agree, and a summary of the agents.
+//! `holdfast status`: every master, whether they agree, and a summary of the agents.
 
 use serde_json::{Value, json};
 
 use super::client::Client;
 use super::listing::Listing;
-use super::output::{Output, print};
+use super::output::{Output, Screen, print};
 use super::watch::Watch;
-use super::{agent, resource, table};
+use super::{agent, resource};
 use crate::exit::Failure;
 
 /// A master by its address, and what it says of itself or why it does not.
@@ -16,26 +16,38 @@ type Seen = (String, Result<Value, String>);
 pub(super) async fn run(client: &mut Client, output: Output, watch: &Watch) -> Result<(), Failure> {
     let look = async |client: &mut Client| {
         let servers = all(client).await;
-        let agents = agent::all(client).await;
-        if output.is_data() {
-            let agents = agents?;
-            return output.data(&json!({"servers": json(&servers), "agents": counts(&agents)?}));
-        }
-        let masters = table::render(&HEADERS, &rows(&servers));
-        let counts = match agents {
-            Ok(agents) => counts(&agents)?,
-            // The masters tell why: they are shown first.
-            Err(failure) => {
-                print(&masters)?;
-                return Err(failure);
-            }
+        let agents = match is_leaderless(&servers) {
+            true => Err(Failure::NoLeader("no master knows a leader".to_owned())),
+            false => agent::all(client).await,
         };
-        Ok(format!(
-            "{masters}\n{} agents ({} active), {} roles with reservations, {} volumes\n",
-            counts["total"], counts["active"], counts["roles"], counts["volumes"]
-        ))
+        match agents {
+            Ok(agents) => text(output, &servers, Some(counts(&agents)?)),
+            // The masters tell why: they are shown first.
+            Err(failure) => print(&text(output, &servers, None)?).and(Err(failure)),
+        }
     };
     watch.show(client, look).await
+}
+
+/// Whether some masters answer, and none of them knows a leader.
+fn is_leaderless(servers: &[Seen]) -> bool {
+    answers(servers).next().is_some() && answers(servers).all(|server| server["leader"].is_null())
+}
+
+fn answers(servers: &[Seen]) -> impl Iterator<Item = &Value> {
+    servers.iter().filter_map(|(_, seen)| seen.as_ref().ok())
+}
+
+fn text(output: Output, servers: &[Seen], counts: Option<Value>) -> Result<String, Failure> {
+    if output.is_data() {
+        return output.data(&json!({"servers": json(servers), "agents": counts}));
+    }
+    let masters = list(servers).text(output, Screen::of_output())?;
+    let Some(counts) = counts else { return Ok(masters) };
+    Ok(format!(
+        "{masters}\n{} agents ({} active), {} roles with reservations, {} volumes\n",
+        counts["total"], counts["active"], counts["roles"], counts["volumes"]
+    ))
 }
 
 const HEADERS: [&str; 6] = ["ID", "ROLE", "ADDRESS", "TERM", "APPLIED", "DIGEST"];
@@ -46,17 +58,19 @@ pub(super) fn list(servers: &[Seen]) -> Listing {
     Listing { headers, narrow: HEADERS.len(), rows: rows(servers), json }
 }
 
-/// Every master given, and the leader.
-pub(super) async fn all(client: &Client) -> Vec<Seen> {
-    let mut addresses = client.masters().to_vec();
+/// Every master given, and those that they know of.
+pub(super) async fn all(client: &mut Client) -> Vec<Seen> {
     let mut servers = Vec::new();
-    while servers.len() < addresses.len() {
-        let address = addresses[servers.len()].clone();
+    for place in 0.. {
+        let Some(address) = client.masters().get(place).cloned() else { break };
+        // A master may be given by another name than the one that it goes by.
+        if answers(&servers).any(|server| server["advertise"] == *address) {
+            continue;
+        }
         let seen = client.get_at(&address, "/api/v1/server").await;
-        // The leader may be none of the masters given: those that are know where it is.
-        let leader = seen.as_ref().ok().and_then(|server| server["leader"]["advertise"].as_str());
-        if let Some(leader) = leader.filter(|leader| !addresses.iter().any(|a| a == leader)) {
-            addresses.push(leader.to_owned());
+        if let Ok(server) = &seen {
+            client.learn(&server["members"]);
+            client.learn(&json!([server["leader"]]));
         }
         servers.push((address, seen));
     }

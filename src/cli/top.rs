@@ -5,6 +5,7 @@
 mod seen;
 
 use std::io::{self, IsTerminal as _};
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -21,6 +22,8 @@ use super::watch::interval;
 use crate::exit::Failure;
 
 const PATH: &str = "/api/v1/overview";
+/// From when on an answer is late.
+const LATE: Duration = Duration::from_secs(2);
 
 /// An answer, and when it came.
 type Look = (Instant, Result<Value, Failure>);
@@ -58,12 +61,27 @@ fn failed(error: &io::Error) -> Failure {
 /// Asks again and again, for as long as somebody takes the answers.
 async fn look(client: &mut Client, interval: Duration, tell: Sender<Look>) {
     loop {
-        let answer = client.get(PATH).await;
+        let answer = ask(client, &tell).await;
+        if let Ok(overview) = &answer {
+            client.learn(&overview["members"]);
+        }
         if tell.send((Instant::now(), answer)).await.is_err() {
             return;
         }
         tokio::time::sleep(interval).await;
     }
+}
+
+/// One answer. While it is late, the screen says that it shows the past.
+async fn ask(client: &mut Client, tell: &Sender<Look>) -> Result<Value, Failure> {
+    let mut asking = pin!(client.get(PATH));
+    if let Ok(answer) = tokio::time::timeout(LATE, &mut asking).await {
+        return answer;
+    }
+    let late = Failure::NoLeader("no leader answers; this is what was seen last".to_owned());
+    // That nobody looks any more is noticed with the answer.
+    drop(tell.send((Instant::now(), Err(late))).await);
+    asking.await
 }
 
 /// Draws what was seen last, until a key ends it.

@@ -42,6 +42,28 @@ async fn what_is_wrong_is_named() {
 }
 
 #[tokio::test]
+async fn status_shows_the_dead_that_nobody_named() {
+    let dev = Dev::start(3, 0);
+    let leader = dev.leader().await;
+    let becomes = async |code: i32, answering: [bool; 3]| {
+        let look = async || {
+            let output =
+                holdfast(&["--master", &dev.cluster.masters()[leader], "-o", "json", "status"]);
+            let said: Value = serde_json::from_slice(&output.stdout).unwrap();
+            let found = said["servers"].as_array().unwrap().iter().map(|it| it["error"].is_null());
+            let is_so = output.status.code() == Some(code) && found.eq(answering);
+            is_so.then_some(()).ok_or_else(|| format!("{}: {said}", output.status))
+        };
+        wait::until("the status", DEADLINE, look).await.unwrap();
+    };
+    becomes(0, [true; 3]).await;
+    for other in [1, 2] {
+        dev.cluster.signal(Member::Master((leader + other) % 3), Signal::KILL).unwrap();
+    }
+    becomes(3, [true, false, false]).await;
+}
+
+#[tokio::test]
 async fn metrics_tell_who_holds_what() {
     let dev = Dev::start(1, 1);
     let outcome = dev.operate(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await;

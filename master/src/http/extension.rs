@@ -33,6 +33,8 @@ struct Server {
     role: &'static str,
     term: u64,
     leader: Option<Leader>,
+    /// As this master knows them, also without a leader.
+    members: Vec<super::servers::Entry>,
     last_log: u64,
     committed: u64,
     applied: u64,
@@ -101,6 +103,7 @@ pub(super) fn server(app: &App, incoming: &Incoming) -> Result<Response, Failure
         role,
         term: status.term.0,
         leader,
+        members: super::servers::entries(app),
         last_log: number(status.last_log),
         committed: number(status.committed),
         applied: number(status.applied),

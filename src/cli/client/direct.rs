@@ -6,6 +6,16 @@ use serde_json::Value;
 use super::{Attempt, Client, Request, SILENCE, refusal};
 
 impl Client {
+    /// From now on these members are asked too, when those that were given do not answer.
+    pub(crate) fn learn(&mut self, members: &Value) {
+        let members = members.as_array().into_iter().flatten();
+        for address in members.filter_map(|member| member["advertise"].as_str()) {
+            if !self.masters.iter().any(|known| known == address) {
+                self.masters.push(address.to_owned());
+            }
+        }
+    }
+
     /// GET of `path` from one master or agent.
     pub(crate) async fn get_at(&self, address: &str, path: &str) -> Result<Value, String> {
         let body = self.read_at(address, path).await?;
