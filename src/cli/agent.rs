@@ -19,7 +19,7 @@ use crate::exit::Failure;
 use self::reconcile::Reconcile;
 
 /// The agents as the masters keep account of them.
-const PATH: &str = "/api/v1/agents";
+pub(super) const PATH: &str = "/api/v1/agents";
 
 /// Words after `agent` that ask for agents rather than run one.
 pub(super) const WORDS: [&str; 7] =

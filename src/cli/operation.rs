@@ -13,7 +13,7 @@ use super::{mutation, table};
 use crate::exit::Failure;
 use crate::progress::Progress;
 
-const PATH: &str = "/api/v1/operations";
+pub(super) const PATH: &str = "/api/v1/operations";
 const TRANSACTIONS: &str = "/api/v1/transactions";
 
 /// Pause between two looks at an operation.
@@ -113,6 +113,13 @@ fn reasons(operation: &Value) -> String {
 fn state(operation: &Value) -> &str {
     let state = operation["state"].as_str().unwrap_or_default();
     state.split_once('_').map_or(state, |(_, state)| state)
+}
+
+/// The way back, for a state as somebody has typed it.
+pub(super) fn full_state(typed: &str) -> String {
+    let state = typed.to_uppercase();
+    let is_full = ["OPERATION_", "TRANSACTION_"].iter().any(|prefix| state.starts_with(prefix));
+    if is_full { state } else { format!("OPERATION_{state}") }
 }
 
 fn cells(operation: &Value) -> Vec<String> {

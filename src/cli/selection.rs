@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use super::agent;
 use super::call::query;
 use super::client::Client;
+use super::{agent, operation};
 use crate::exit::Failure;
 
 /// The field of all entries that lie on an agent.
@@ -53,6 +53,8 @@ impl Fields {
         for (name, value) in &self.fields {
             let value = match name.as_str() {
                 AGENT_ID => agent::resolve(client, value).await?,
+                "id" if path == agent::PATH => agent::resolve(client, value).await?,
+                "state" if path == operation::PATH => operation::full_state(value),
                 _ => value.clone(),
             };
             if wanted.insert(name.as_str(), value).is_some() {

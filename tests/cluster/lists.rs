@@ -57,6 +57,8 @@ async fn lists_are_selected_and_sorted() {
     assert_eq!(operator.code("volume list --sort-by size"), 2);
     let done = "operation list --field type=CREATE --field state=OPERATION_FINISHED";
     assert_eq!(operator.json(done).as_array().unwrap().len(), 2);
+    assert_eq!(ids("operation list --field type=CREATE --field state=finished").len(), 2);
+    assert_eq!(ids(&format!("agent list --field id={agent}")).len(), 1);
     let yaml = operator.text("-o yaml volume list --label env=prod");
     assert!(yaml.starts_with("---\n- ") && yaml.contains("\n  id: prod\n"), "{yaml}");
 
