@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::client::Client;
 use super::listing::{Listing, View};
-use super::output::{Output, print_data, text};
+use super::output::{Output, Screen, print_data, text};
 use super::selection::Fields;
 use super::{named, resource, table};
 use crate::exit::Failure;
@@ -241,7 +241,7 @@ async fn inspect(client: &mut Client, agent: &Value, output: Output) -> Result<(
         let text = format!("{}; see the agent's own /state for why", resource::read(form)?);
         facts.push(["unavailable".to_owned(), text]);
     }
-    let facts = table::render(&["", ""], &facts).replacen('\n', "", 1).replacen("-  -", "", 1);
+    let facts = table::facts(&facts, Screen::of_output());
     match &entry["discrepancy"] {
         Value::Null => super::print(&facts),
         discrepancy => super::print(&format!("{facts}{}", reconcile::text(discrepancy)?)),

@@ -143,7 +143,8 @@ fn cells(master: &Master) -> Vec<String> {
         return cells;
     };
     let text = |key: &str| super::output::text(&server[key]);
-    let clock = |ahead: f64| format!("{:+.0}", ahead * 1000.0);
+    // The sum makes zero of minus zero.
+    let clock = |ahead: f64| format!("{:+}", (ahead * 1000.0).round() + 0.0);
     vec![
         text("id"),
         text("role"),

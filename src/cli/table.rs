@@ -1,8 +1,9 @@
 //! Tables without lines: columns padded with blanks, fit for a terminal and for `awk`. Next:
 //! `tone.rs` (their colours).
 
-use comfy_table::{Cell, Table, presets};
+use comfy_table::{Cell, ContentArrangement, Table, presets};
 
+use super::output::Screen;
 use super::{named, tone};
 
 /// Blanks between two columns.
@@ -28,6 +29,10 @@ where
         });
         table.add_row(cells);
     }
+    lines(table)
+}
+
+fn lines(mut table: Table) -> String {
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }
@@ -37,6 +42,16 @@ where
         text.push('\n');
     }
     text
+}
+
+/// Renders names with their values. On a screen, what is too long goes on in the next line.
+pub(crate) fn facts(facts: &[[String; 2]], screen: Option<Screen>) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).add_rows(facts);
+    if let Some(columns) = screen.and_then(|screen| screen.columns.try_into().ok()) {
+        table.set_content_arrangement(ContentArrangement::Dynamic).set_width(columns);
+    }
+    lines(table)
 }
 
 /// Makes a table no wider than that. Ids lose the part that all of a cluster have in common; if
@@ -88,6 +103,13 @@ fn length(text: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_facts_are_wrapped_and_whole() {
+        let text = facts(&[["role".to_owned(), "x".repeat(200)]], Some(Screen::SMALLEST));
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+        assert_eq!(text.matches('x').count(), 200);
+    }
 
     #[test]
     fn columns_are_aligned_and_never_empty() {

@@ -13,6 +13,7 @@ use crate::exit::Failure;
 
 /// The flags.
 #[derive(Debug, Args)]
+#[command(next_display_order = 100)]
 pub(crate) struct Target {
     /// Public addresses of the masters, separated by commas
     #[arg(long, global = true, value_name = "H:P,…", env = "HOLDFAST_MASTER")]
