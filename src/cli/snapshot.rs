@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -100,7 +101,7 @@ pub(super) async fn run(
             done(output, "is whole:", &file, &summary)
         }
         Command::Restore(restore) => {
-            let peers: BTreeMap<MasterId, String> = restore.peers.into_iter().collect();
+            let peers = distinct(restore.peers)?;
             let progress = Progress::begin(format!("{} is verified", restore.file.display()));
             let backup = read(&restore.file)?;
             let summary = backup.summary();
@@ -120,13 +121,30 @@ fn refused(error: impl std::error::Error) -> Failure {
     Failure::Refused(exit::chain(error))
 }
 
+/// The members, of which no two may have one number or one address.
+fn distinct(given: Vec<(MasterId, String)>) -> Result<BTreeMap<MasterId, String>, Failure> {
+    let mut peers = BTreeMap::new();
+    for (id, address) in given {
+        if peers.iter().any(|(other, at)| *other == id || *at == address) {
+            let text =
+                format!("--peers '{id}={address}': its id or its address stands there twice");
+            return Err(Failure::Usage(text));
+        }
+        peers.insert(id, address);
+    }
+    Ok(peers)
+}
+
 /// Writes the file under another name, verifies it there, and gives it its own.
 fn save(file: &Path, bytes: &[u8]) -> Result<Summary, Failure> {
     let failed = |error: std::io::Error| Failure::Refused(format!("{}: {error}", file.display()));
     let mut unfinished = file.as_os_str().to_owned();
     unfinished.push(".part");
     let unfinished = PathBuf::from(unfinished);
-    let mut part = File::create(&unfinished).map_err(failed)?;
+    // It holds what the lists let few see.
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    let mut part = options.open(&unfinished).map_err(failed)?;
     part.write_all(bytes).and_then(|()| part.sync_all()).map_err(failed)?;
     let summary = read(&unfinished)?.summary();
     fs::rename(&unfinished, file).map_err(failed)?;
@@ -242,6 +260,9 @@ mod tests {
 
     #[test]
     fn peers_of_a_restore() {
+        let beside =
+            |id, at: &str| distinct(vec![(MasterId(1), "a:1".into()), (MasterId(id), at.into())]);
+        assert!(beside(2, "b:1").is_ok() && beside(1, "b:1").is_err() && beside(2, "a:1").is_err());
         assert_eq!(peer("2=10.0.0.2:6050"), Ok((MasterId(2), "10.0.0.2:6050".to_owned())));
         for wrong in ["", "2", "0=a:1", "x=a:1", "1=a", "1=0.0.0.0:6050"] {
             assert!(peer(wrong).is_err(), "{wrong}");
