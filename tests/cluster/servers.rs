@@ -258,3 +258,12 @@ async fn the_next_leader_finishes_a_change_whose_caller_is_gone() {
     // A repeat finds it done.
     assert_success(&server(&dev, &["remove", &first.to_string(), "--yes"]));
 }
+
+#[tokio::test]
+async fn a_dead_master_is_not_replaced_by_itself() {
+    let dev = Dev::start(3, 0);
+    dev.cluster.stop_members(&[chaos::cluster::Member::Master(2)]).await.unwrap();
+    let output = server(&dev, &["replace", "3", "3", &addresses(&dev, 3)[1], "--yes"]);
+    assert_eq!(output.status.code(), Some(5), "{}", errors(&output));
+    assert!(errors(&output).contains("answer"), "{}", errors(&output));
+}

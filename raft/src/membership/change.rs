@@ -17,6 +17,9 @@ impl<M: Machine> Node<M> {
             MemberChange::Promote { id } => self.promote(*id).await.map(drop),
             MemberChange::Remove { id } => self.remove(*id).await.map(drop),
             MemberChange::Replace { old, new, peer } => {
+                if old == new {
+                    self.try_members(change).await?;
+                }
                 self.replace(*old, *new, peer).await.map(drop)
             }
             MemberChange::TransferLeader { to } => {
@@ -51,7 +54,12 @@ impl<M: Machine> Node<M> {
             },
             MemberChange::Replace { old, new, peer } if old == new => {
                 if picture.expect_member(*old)?.addr == *peer {
-                    return Ok(());
+                    // Nothing moves: that is no success where it stays away.
+                    let check = |picture: &Picture| picture.expect_answering(*old);
+                    return self
+                        .judged(self.inner.config.election_timeout_max(), check)
+                        .await
+                        .map(drop);
                 }
                 picture.expect_free(peer)?;
                 self.met(*old, peer).await.map(drop)
