@@ -61,6 +61,7 @@ fn config(id: u64, masters: u64) -> agent::Config {
 impl Machine {
     /// One life of its agent, which ends with its disk.
     pub(crate) async fn live(self, masters: u64) -> turmoil::Result {
+        self.note_survivors();
         let opened = Home::open(self.rooms.seed(), self.file(), self.rooms.clone());
         let home = match opened {
             Ok(home) => home,
@@ -87,6 +88,17 @@ impl Machine {
             return std::future::pending().await;
         }
         Err(format!("agent {id} ended: {end:?}").into())
+    }
+
+    /// A commit in which the power failed may be whole by luck, though nobody was told of it. A
+    /// copy is read, so that the agent finds its disk as it was left.
+    fn note_survivors(&self) {
+        let copy = Self { disk: SimDisk::default(), ..self.clone() };
+        copy.disk.put_back(self.disk.image());
+        // What cannot be read is for the agent to find.
+        if let Ok(held) = copy.held() {
+            self.notes.lock().found(self.id, held.unacknowledged);
+        }
     }
 
     fn file(&self) -> Checkpoint {

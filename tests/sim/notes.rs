@@ -66,6 +66,14 @@ impl Notes {
         Some(self.agents.get(&agent)?.fence.as_ref()?.term)
     }
 
+    /// These ends of orders stand on an agent's disk at its start.
+    pub(crate) fn found(&mut self, agent: u64, ends: Vec<(Seq, OperationId)>) {
+        let notes = self.agents.entry(agent).or_default();
+        for (seq, operation_id) in ends {
+            notes.ended.entry(seq).or_insert(operation_id);
+        }
+    }
+
     /// Something is durable on an agent.
     pub(crate) fn agent_told(&mut self, agent: u64, told: Told) {
         let outcome = match told {
