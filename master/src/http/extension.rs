@@ -87,21 +87,22 @@ struct Digest {
 pub(super) fn server(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
     let status = app.handle.status();
     let own = &app.config;
-    let (role, leader) = match app.handle.leadership() {
-        Leadership::Leading { .. } => {
+    // Role and term from one look: consensus hears of a new term a moment before the role changes.
+    let (role, term, leader) = match app.handle.leadership() {
+        Leadership::Leading { term } => {
             let advertise = own.advertise.to_string();
-            ("leader", Some(Leader { id: own.id.0, advertise }))
+            ("leader", term, Some(Leader { id: own.id.0, advertise }))
         }
-        Leadership::Following { master_id, advertise, .. } => {
-            ("follower", Some(Leader { id: master_id.0, advertise }))
+        Leadership::Following { master_id, advertise, term } => {
+            ("follower", term, Some(Leader { id: master_id.0, advertise }))
         }
-        Leadership::Unknown => ("candidate", None),
+        Leadership::Unknown => ("candidate", status.term, None),
     };
     let (index, sha256) = status.digest;
     let server = Server {
         id: own.id.0,
         role,
-        term: status.term.0,
+        term: term.0,
         leader,
         members: super::servers::entries(app),
         last_log: number(status.last_log),
