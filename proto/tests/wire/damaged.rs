@@ -6,11 +6,8 @@ use proptest::prelude::*;
 use prost::Message;
 
 use proto::convert::agent::{master_from_wire, master_to_wire};
-use proto::convert::operation;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
 use proto::holdfast::operator::{ExecuteRequest, ExecuteResponse};
-use proto::json::{decode, decode_binary};
-use proto::mesos::v1::{master, scheduler};
 use proto::recordio::Decoder;
 use resources::message::AgentMessage;
 
@@ -22,39 +19,9 @@ const OPERATOR: &str = include_str!("../data/operator-v1.hex");
 /// Longest record that the decoder of streams takes here.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
-const CALLS: [&str; 4] = [
-    r#"{"type":"RESERVE_RESOURCES","reserve_resources":{"agent_id":{"value":"a-S0"},"resources":[
-        {"name":"ports","type":"RANGES","ranges":{"range":[{"begin":1,"end":9}]},"reservations":[
-        {"type":"DYNAMIC","role":"a/b","labels":{"labels":[{"key":"k","value":"\u00e9"}]}}]}]}}"#,
-    r#"{"type":"GROW_VOLUME","grow_volume":{"agent_id":{"value":"a-S0"},"volume":{"name":"disk",
-        "type":"SCALAR","scalar":{"value":1.5e2},"disk":{"persistence":{"id":"v"},"volume":{
-        "container_path":"d","mode":"RW"}}},"addition":{"name":"disk","type":"SCALAR",
-        "scalar":{"value":"Infinity"}}}}"#,
-    r#"{"type":"SUBSCRIBE","subscribe":{"framework_info":{"user":"u","name":"n","roles":["r"],
-        "capabilities":[{"type":"MULTI_ROLE"}],"failover_timeout":1e9}}}"#,
-    r#"{"type":"ACCEPT","framework_id":{"value":"f"},"accept":{"offer_ids":[{"value":"o"}],
-        "operations":[{"type":"LAUNCH","launch":{"task_infos":[{"name":"t","task_id":{"value":"t"},
-        "agent_id":{"value":"a"},"data":"aGk=","command":{"value":"true"}}]}}],"filters":{
-        "refuse_seconds":5}}}"#,
-];
-
 fn golden(lines: &str) -> Vec<Vec<u8>> {
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
     lines.lines().map(|line| line.as_bytes().chunks(2).map(byte).collect()).collect()
-}
-
-fn texts() -> Vec<Vec<u8>> {
-    CALLS.iter().map(|text| text.as_bytes().to_vec()).collect()
-}
-
-fn binary_calls() -> Vec<Vec<u8>> {
-    let operator = CALLS[..2]
-        .iter()
-        .map(|text| decode::<master::Call>(text.as_bytes()).unwrap().encode_to_vec());
-    let scheduler = CALLS[2..]
-        .iter()
-        .map(|text| decode::<scheduler::Call>(text.as_bytes()).unwrap().encode_to_vec());
-    operator.chain(scheduler).collect()
 }
 
 proptest! {
@@ -85,26 +52,6 @@ proptest! {
                 assert_eq!(ExecuteRequest::decode(&request.encode_to_vec()[..]), Ok(request));
             }
             let _whatever = ExecuteResponse::decode(&bytes[..]);
-        });
-    }
-
-    #[test]
-    fn calls_in_json(bytes in damaged(texts())) {
-        bounded(|| {
-            if let Ok(call) = decode::<master::Call>(&bytes) {
-                let _whatever = operation::from_call(call);
-            }
-            let _whatever = decode::<scheduler::Call>(&bytes);
-        });
-    }
-
-    #[test]
-    fn calls_in_protobuf(bytes in damaged(binary_calls())) {
-        bounded(|| {
-            if let Ok(call) = decode_binary::<master::Call>(&bytes) {
-                let _whatever = operation::from_call(call);
-            }
-            let _whatever = decode_binary::<scheduler::Call>(&bytes);
         });
     }
 

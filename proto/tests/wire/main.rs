@@ -1,7 +1,9 @@
 //! Tests of the wire formats through the crate's public face.
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
+mod arbitrary;
 mod binary;
+mod bodies;
 mod convert;
 mod damage;
 mod damaged;

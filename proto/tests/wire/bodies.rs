@@ -1,0 +1,168 @@
+//! Whatever the body of a request is, nothing panics that reads it, takes it into the domain or
+//! prints it again.
+
+use std::fmt::Debug;
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::strategy::Union;
+use prost::Name;
+use proto::convert::task::{AskedTask, Under};
+use proto::convert::{self, framework, maintenance, operation, quota, resource, status};
+use proto::json::{decode, decode_binary, encode};
+use proto::mesos::v1::{self, agent, executor, master, scheduler};
+
+use crate::arbitrary;
+use crate::damage::{bounded, config, damaged};
+
+/// Two of an operator and two of a scheduler, which get further than calls that are made up.
+const CALLS: [&str; 4] = [
+    r#"{"type":"RESERVE_RESOURCES","reserve_resources":{"agent_id":{"value":"a-S0"},"resources":[
+        {"name":"ports","type":"RANGES","ranges":{"range":[{"begin":1,"end":9}]},"reservations":[
+        {"type":"DYNAMIC","role":"a/b","labels":{"labels":[{"key":"k","value":"\u00e9"}]}}]}]}}"#,
+    r#"{"type":"GROW_VOLUME","grow_volume":{"agent_id":{"value":"a-S0"},"volume":{"name":"disk",
+        "type":"SCALAR","scalar":{"value":1.5e2},"disk":{"persistence":{"id":"v"},"volume":{
+        "container_path":"d","mode":"RW"}}},"addition":{"name":"disk","type":"SCALAR",
+        "scalar":{"value":"Infinity"}}}}"#,
+    r#"{"type":"SUBSCRIBE","subscribe":{"framework_info":{"user":"u","name":"n","roles":["r"],
+        "capabilities":[{"type":"MULTI_ROLE"}],"failover_timeout":1e9}}}"#,
+    r#"{"type":"ACCEPT","framework_id":{"value":"f"},"accept":{"offer_ids":[{"value":"o"}],
+        "operations":[{"type":"LAUNCH","launch":{"task_infos":[{"name":"t","task_id":{"value":"t"},
+        "agent_id":{"value":"a"},"data":"aGk=","command":{"value":"true"}}]}}],"filters":{
+        "refuse_seconds":5}}}"#,
+];
+
+#[derive(Debug, Clone, Copy)]
+enum Encoding {
+    Json,
+    Protobuf,
+}
+
+/// A type that is read, and what is done with it then.
+trait Taken: Name + Default + Debug + 'static {
+    fn take(self) {}
+}
+
+impl Taken for agent::Call {}
+impl Taken for executor::Call {}
+impl Taken for scheduler::Call {}
+
+impl Taken for master::Call {
+    fn take(self) {
+        drop(operation::from_call(self));
+    }
+}
+
+impl Taken for scheduler::call::Accept {
+    fn take(self) {
+        let _whatever = convert::scheduler::refuse(self.filters.as_ref());
+        self.operations.into_iter().map(operation::from_wire).for_each(drop);
+    }
+}
+
+impl Taken for v1::Resource {
+    fn take(self) {
+        drop(resource::from_wire(self));
+    }
+}
+
+impl Taken for v1::FrameworkInfo {
+    fn take(self) {
+        drop(framework::from_wire(self, None));
+    }
+}
+
+impl Taken for v1::TaskInfo {
+    fn take(self) {
+        let under = Under {
+            framework_id: &"a".parse().unwrap(),
+            agent_id: &"a".parse().unwrap(),
+            role: &"a".parse().unwrap(),
+        };
+        drop(AskedTask::from_wire(self, &under).map(|task| task.check(&under)));
+    }
+}
+
+impl Taken for v1::TaskStatus {
+    fn take(self) {
+        drop(status::from_wire(self));
+    }
+}
+
+impl Taken for v1::quota::QuotaConfig {
+    fn take(self) {
+        drop(quota::config_from_wire(&self));
+    }
+}
+
+impl Taken for v1::maintenance::Schedule {
+    fn take(self) {
+        drop(maintenance::schedule_from_wire(&self));
+    }
+}
+
+/// A body, and who reads it.
+type Case = (Vec<u8>, fn(&[u8], Encoding));
+
+fn read<M: Taken>(body: &[u8], encoding: Encoding) {
+    let message: Option<M> = match encoding {
+        Encoding::Json => decode(body).ok(),
+        Encoding::Protobuf => decode_binary(body).ok(),
+    };
+    if let Some(message) = message {
+        serde_json::from_slice::<serde::de::IgnoredAny>(&encode(&message)).unwrap();
+        message.take();
+    }
+}
+
+/// These messages, as they are or damaged.
+fn cases<M: Taken>(
+    texts: impl Strategy<Value = Vec<u8>> + 'static,
+    encoding: Encoding,
+) -> BoxedStrategy<Case> {
+    let bodies = texts.prop_map(move |text| match encoding {
+        Encoding::Json => text,
+        Encoding::Protobuf => decode::<M>(&text).unwrap().encode_to_vec(),
+    });
+    bodies
+        .prop_flat_map(|body| prop_oneof![1 => Just(body.clone()), 2 => damaged(vec![body])])
+        .prop_map(|body| -> Case { (body, read::<M>) })
+        .boxed()
+}
+
+fn made_up<M: Taken>(encoding: Encoding) -> BoxedStrategy<Case> {
+    cases::<M>(arbitrary::text::<M>(), encoding)
+}
+
+fn all(encoding: Encoding) -> impl Strategy<Value = Case> {
+    let known = |calls: &[&'static str]| select(calls.to_vec()).prop_map(Vec::from);
+    Union::new([
+        cases::<master::Call>(known(&CALLS[..2]), encoding),
+        cases::<scheduler::Call>(known(&CALLS[2..]), encoding),
+        made_up::<master::Call>(encoding),
+        made_up::<agent::Call>(encoding),
+        made_up::<scheduler::Call>(encoding),
+        made_up::<executor::Call>(encoding),
+        made_up::<scheduler::call::Accept>(encoding),
+        made_up::<v1::Resource>(encoding),
+        made_up::<v1::FrameworkInfo>(encoding),
+        made_up::<v1::TaskInfo>(encoding),
+        made_up::<v1::TaskStatus>(encoding),
+        made_up::<v1::quota::QuotaConfig>(encoding),
+        made_up::<v1::maintenance::Schedule>(encoding),
+    ])
+}
+
+proptest! {
+    #![proptest_config(config())]
+
+    #[test]
+    fn in_json((body, read) in all(Encoding::Json)) {
+        bounded(|| read(&body, Encoding::Json));
+    }
+
+    #[test]
+    fn in_protobuf((body, read) in all(Encoding::Protobuf)) {
+        bounded(|| read(&body, Encoding::Protobuf));
+    }
+}
