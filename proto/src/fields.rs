@@ -69,6 +69,7 @@ pub(crate) fn put_varint(number: u32, value: u64, out: &mut Vec<u8>) {
     put_number(value, out);
 }
 
+#[inline]
 pub(crate) fn put_fixed64(number: u32, bits: u64, out: &mut Vec<u8>) {
     put_key(number, WireType::SixtyFourBit, out);
     out.extend_from_slice(&bits.to_le_bytes());
@@ -76,16 +77,17 @@ pub(crate) fn put_fixed64(number: u32, bits: u64, out: &mut Vec<u8>) {
 
 /// A message whose content `write` puts behind its length.
 #[inline]
-pub(crate) fn put_nested<T>(
+pub(crate) fn put_nested<O: AsMut<Vec<u8>>, T>(
     number: u32,
-    out: &mut Vec<u8>,
-    write: impl FnOnce(&mut Vec<u8>) -> T,
+    out: &mut O,
+    write: impl FnOnce(&mut O) -> T,
 ) -> T {
-    put_key(number, WireType::LengthDelimited, out);
+    put_key(number, WireType::LengthDelimited, out.as_mut());
     // Most messages are short, and their length takes one byte.
-    let place = out.len();
-    out.push(0);
+    let place = out.as_mut().len();
+    out.as_mut().push(0);
     let written = write(out);
+    let out = out.as_mut();
     let length = out.len() - place - 1;
     match u8::try_from(length) {
         Ok(short) if short < 0x80 => out[place] = short,
@@ -114,10 +116,15 @@ fn put_key(number: u32, wire_type: WireType, out: &mut Vec<u8>) {
     put_number(u64::from(number) << 3 | wire_type as u64, out);
 }
 
-#[inline]
+#[inline(always)]
 fn put_number(number: u64, out: &mut Vec<u8>) {
     match u8::try_from(number) {
         Ok(short) if short < 0x80 => out.push(short),
-        _ => encode_varint(number, out),
+        _ => put_long_number(number, out),
     }
+}
+
+#[inline(never)]
+fn put_long_number(number: u64, out: &mut Vec<u8>) {
+    encode_varint(number, out);
 }

@@ -12,6 +12,7 @@ mod encode;
 mod error;
 mod node;
 mod required;
+pub(crate) mod scalar;
 mod tables;
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ pub use crate::json::error::{BinaryError, JsonError};
 
 use crate::json::decode::Written;
 use crate::json::encode::{EmptyArrays, Encoder};
-use crate::json::tables::{MessageIndex, TABLES};
+use crate::json::tables::TABLES;
 
 /// How deep messages may be nested in a JSON body.
 pub const DEPTH_MAX: usize = 64;
@@ -51,21 +52,6 @@ fn print<M: Message + Name>(message: &M, arrays: EmptyArrays) -> Vec<u8> {
     let encoder = Encoder { tables: &TABLES, arrays };
     encoder.message(TABLES.index_of::<M>(), &wire, &mut out);
     out
-}
-
-/// Prints many messages of one type from their wire form.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Printer(MessageIndex);
-
-impl Printer {
-    pub(crate) fn of<M: Name>() -> Self {
-        Self(TABLES.index_of::<M>())
-    }
-
-    /// As [`encode`], of the bytes that prost would write.
-    pub(crate) fn print(self, wire: &[u8], out: &mut Vec<u8>) {
-        Encoder { tables: &TABLES, arrays: EmptyArrays::Omit }.message(self.0, wire, out);
-    }
 }
 
 /// Reads a JSON object as a message of a Mesos package.

@@ -9,6 +9,7 @@ pub mod codec;
 pub mod convert;
 mod fields;
 pub mod json;
+mod pen;
 pub mod recordio;
 pub mod zk;
 

@@ -112,6 +112,17 @@ impl<K: TrieKey, V> Trie<K, V> {
     pub fn starting_with(&self, bytes: &[u8]) -> impl Iterator<Item = &V> {
         Iter::below(self.subtree(bytes)).map(|(_, value)| value)
     }
+    /// The values from the one at this key on; none when nothing stands there.
+    pub fn values_from(&self, key: &K) -> Option<impl Iterator<Item = &V> + use<'_, K, V>> {
+        let bytes = key.bytes();
+        let mut rest = Iter::below(self.root.as_ref());
+        while let Node::Branch(branch) = rest.top? {
+            let mut way = branch.children[branch.position_of(bytes.as_ref())?..].iter();
+            rest.top = way.next()?.as_ref();
+            rest.ways.push(way);
+        }
+        (rest.top?.any_key() == Some(key)).then(|| rest.map(|(_, value)| value))
+    }
     fn subtree(&self, bytes: &[u8]) -> Option<&Node<K, V>> {
         let mut node = self.root.as_ref()?;
         while let Node::Branch(branch) = node

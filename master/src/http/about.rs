@@ -4,6 +4,7 @@
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use proto::mesos::v1::agent_info::capability::Type as Capability;
 use serde::Serialize;
 
 /// The level of compatibility. Clients take it apart at the dots and need whole numbers.
@@ -23,8 +24,8 @@ pub(crate) const AGENT_CAPABILITIES: &[&str] = &[
 ];
 /// Those that GET_AGENTS names. Clients that are older than the others give the whole answer up
 /// over a name that they do not know; `/slaves` names all.
-pub(crate) const AGENT_CAPABILITIES_V1: &[&str] =
-    &["MULTI_ROLE", "HIERARCHICAL_ROLE", "RESERVATION_REFINEMENT"];
+pub(crate) const AGENT_CAPABILITIES_V1: &[Capability] =
+    &[Capability::MultiRole, Capability::HierarchicalRole, Capability::ReservationRefinement];
 /// What each master of this program can do.
 pub(crate) const MASTER_CAPABILITIES: &[&str] = &["AGENT_UPDATE", "AGENT_DRAINING", "QUOTA_V2"];
 

@@ -13,7 +13,7 @@ use proto::convert;
 use proto::mesos::v1::master::Response;
 use proto::mesos::v1::master::response::{
     GetFlags, GetHealth, GetLoggingLevel, GetMaintenanceSchedule, GetMaintenanceStatus, GetMaster,
-    GetMetrics, GetQuota, GetRoles, GetState, GetVersion, GetWeights, Type,
+    GetMetrics, GetQuota, GetRoles, GetVersion, GetWeights, Type,
 };
 use proto::mesos::v1::{
     self, Address, Flag, MasterInfo, Metric, TimeInfo, VersionInfo, master_info,
@@ -123,10 +123,6 @@ pub(crate) fn master(view: &View, config: &Config) -> Response {
     Response { get_master: Some(get_master), ..of(Type::GetMaster) }
 }
 
-pub(crate) fn agents(picture: &Picture<'_>) -> Response {
-    Response { get_agents: Some(agents::get(picture)), ..of(Type::GetAgents) }
-}
-
 pub(crate) fn frameworks(picture: &Picture<'_>) -> Response {
     let usage = Usage::of(&picture.view.state);
     let get_frameworks = Some(frameworks::get(picture, &usage));
@@ -177,17 +173,6 @@ pub(crate) fn maintenance_status(picture: &Picture<'_>, answers: &[InverseAnswer
 pub(crate) fn weights(picture: &Picture<'_>) -> Response {
     let get_weights = GetWeights { weight_infos: super::weights::infos(picture) };
     Response { get_weights: Some(get_weights), ..of(Type::GetWeights) }
-}
-
-/// All of the state that Mesos' clients know.
-pub(crate) fn get_state(picture: &Picture<'_>) -> GetState {
-    let usage = Usage::of(&picture.view.state);
-    GetState {
-        get_tasks: Some(tasks::get(picture)),
-        get_executors: Some(frameworks::get_executors(picture, &usage)),
-        get_frameworks: Some(frameworks::get(picture, &usage)),
-        get_agents: Some(agents::get(picture)),
-    }
 }
 
 pub(crate) fn framework_id(id: &FrameworkId) -> v1::FrameworkId {

@@ -1,7 +1,7 @@
 //! An answer that may be large: it is made in pieces, several of them at a time, while others are
 //! on their way, and never stands in memory as a whole. A reader that is slow holds nobody up and
 //! keeps nothing but the image of the state that it reads. Must not know what it says. Next:
-//! `dump.rs`.
+//! `lists.rs`.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,27 +11,24 @@ use axum::response::Response;
 use futures::stream::{self, StreamExt as _};
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
+use parking_lot::Mutex;
 
-/// Elements of one piece.
-const PIECE_ELEMENTS: usize = 256;
+/// Elements from which on a piece is full.
+const PIECE_ELEMENTS: usize = 512;
 /// Pieces that are made at a time: as many as there are processors on a small machine.
 const PIECES_AT_ONCE: usize = 4;
-/// Most room that is made for a piece before it is needed.
-const FORESEEN_BYTES_MAX: usize = 1 << 20;
 
-/// Prints the element at a place of its list.
-type Print = Arc<dyn Fn(usize, &mut Vec<u8>) + Send + Sync>;
+/// Appends something.
+type Part = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
 
 /// An answer in pieces.
 #[derive(Default)]
 pub(super) struct Document {
-    parts: Vec<Part>,
-}
-
-enum Part {
-    Text(Bytes),
-    /// Elements from one place to another.
-    List(Print, std::ops::Range<usize>, Joined),
+    /// The pieces that are full.
+    full: Vec<Vec<Part>>,
+    /// The one after them, and how many elements it has.
+    last: Vec<Part>,
+    elements: usize,
 }
 
 /// What stands between the elements of a list.
@@ -39,41 +36,52 @@ enum Part {
 pub(super) enum Joined {
     /// A comma, as in JSON.
     ByCommas,
-    /// Nothing: each piece is a message of its own.
+    /// Nothing: each part is a message of its own.
     Plainly,
+}
+
+impl Joined {
+    /// Appends what stands before the element at this place.
+    pub(super) fn before(self, place: usize, out: &mut Vec<u8>) {
+        if self == Self::ByCommas && place > 0 {
+            out.push(b',');
+        }
+    }
 }
 
 impl Document {
     /// Adds a text.
     pub(super) fn text(&mut self, text: impl Into<Bytes>) {
-        self.parts.push(Part::Text(text.into()));
+        let text = text.into();
+        self.part(0, move |out| out.extend_from_slice(&text));
     }
 
-    /// Adds a list of so many elements.
-    pub(super) fn list(
+    /// Adds what is printed when its turn comes, and is as much work as so many elements.
+    pub(super) fn part(
         &mut self,
-        count: usize,
-        joined: Joined,
-        print: impl Fn(usize, &mut Vec<u8>) + Send + Sync + 'static,
+        elements: usize,
+        print: impl FnOnce(&mut Vec<u8>) + Send + 'static,
     ) {
-        let print: Print = Arc::new(print);
-        let begins = (0..count).step_by(PIECE_ELEMENTS);
-        self.parts.extend(begins.map(|begin| {
-            let end = count.min(begin + PIECE_ELEMENTS);
-            Part::List(Arc::clone(&print), begin..end, joined)
-        }));
+        self.last.push(Box::new(print));
+        self.elements += elements;
+        if self.elements >= PIECE_ELEMENTS {
+            self.full.push(std::mem::take(&mut self.last));
+            self.elements = 0;
+        }
     }
 
-    fn is_small(&self) -> bool {
-        self.parts.iter().map(Part::elements).sum::<usize>() <= PIECE_ELEMENTS
+    /// How many elements it has at least.
+    pub(super) const fn elements(&self) -> usize {
+        self.full.len() * PIECE_ELEMENTS + self.elements
     }
 
     /// The answer. One that is small is made at once, and says how long it is.
     pub(super) fn respond(self, content_type: HeaderValue) -> Response {
-        let body = match self.is_small() {
+        let body = match self.full.is_empty() {
             true => Body::from(self.whole()),
             false => {
-                let pieces = stream::iter(self.parts).map(Part::make_elsewhere);
+                let pieces = stream::iter(self.pieces().zip(std::iter::repeat(Spare::default())));
+                let pieces = pieces.map(|(parts, spare)| elsewhere(|| make(parts, spare)));
                 Body::from_stream(pieces.buffered(PIECES_AT_ONCE).map(Ok::<_, Infallible>))
             }
         };
@@ -82,56 +90,59 @@ impl Document {
         response
     }
 
+    /// Everything as one record of a stream, which has to say its length first.
+    pub(super) async fn record(self) -> Bytes {
+        let is_small = self.full.is_empty();
+        let make = move || proto::recordio::frame(&self.whole());
+        if is_small { make() } else { elsewhere(make).await }
+    }
+
     /// Everything in one text.
     pub(super) fn whole(self) -> Vec<u8> {
         let mut whole = Vec::new();
-        self.parts.into_iter().for_each(|part| part.make(&mut whole));
+        self.pieces().flatten().for_each(|part| part(&mut whole));
         whole
+    }
+
+    fn pieces(self) -> impl Iterator<Item = Vec<Part>> {
+        self.full.into_iter().chain([self.last])
     }
 }
 
-impl Part {
-    fn elements(&self) -> usize {
-        match self {
-            Self::Text(_) => 0,
-            Self::List(_, places, _) => places.len(),
-        }
-    }
+/// The room of pieces that were sent, for those that follow.
+type Spare = Arc<Mutex<Vec<Vec<u8>>>>;
 
-    fn make(self, out: &mut Vec<u8>) {
-        match self {
-            Self::Text(text) => out.extend_from_slice(&text),
-            Self::List(print, places, joined) => {
-                let begin = out.len();
-                for place in places.clone() {
-                    if joined == Joined::ByCommas && place > 0 {
-                        out.push(b',');
-                    }
-                    print(place, out);
-                    if place == places.start {
-                        // The others are much like it.
-                        out.reserve(((out.len() - begin) * places.len()).min(FORESEEN_BYTES_MAX));
-                    }
-                }
-            }
-        }
-    }
+/// A piece on its way.
+struct Made(Vec<u8>, Spare);
 
-    /// Makes the piece on a thread that may be busy for a while.
-    async fn make_elsewhere(self) -> Bytes {
-        let make = move || {
-            let mut piece = Vec::new();
-            self.make(&mut piece);
-            Bytes::from(piece)
-        };
-        match tokio::task::spawn_blocking(make).await {
-            Ok(piece) => piece,
-            Err(error) => match error.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                // The process ends.
-                Err(_) => std::future::pending().await,
-            },
-        }
+impl AsRef<[u8]> for Made {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for Made {
+    fn drop(&mut self) {
+        self.0.clear();
+        self.1.lock().push(std::mem::take(&mut self.0));
+    }
+}
+
+fn make(parts: Vec<Part>, spare: Spare) -> Bytes {
+    let mut piece = spare.lock().pop().unwrap_or_default();
+    parts.into_iter().for_each(|part| part(&mut piece));
+    Bytes::from_owner(Made(piece, spare))
+}
+
+/// Makes something on a thread that may be busy for a while.
+async fn elsewhere(make: impl FnOnce() -> Bytes + Send + 'static) -> Bytes {
+    match tokio::task::spawn_blocking(make).await {
+        Ok(piece) => piece,
+        Err(error) => match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            // The process ends.
+            Err(_) => std::future::pending().await,
+        },
     }
 }
 
@@ -144,9 +155,12 @@ mod tests {
     fn numbers(count: usize) -> Document {
         let mut document = Document::default();
         document.text("[");
-        document.list(count, Joined::ByCommas, |place, out| {
-            out.extend_from_slice(place.to_string().as_bytes());
-        });
+        for place in 0..count {
+            document.part(1, move |out| {
+                Joined::ByCommas.before(place, out);
+                out.extend_from_slice(place.to_string().as_bytes());
+            });
+        }
         document.text("]");
         document
     }
@@ -157,7 +171,7 @@ mod tests {
             let expected: Vec<usize> = (0..count).collect();
             let response = numbers(count).respond(HeaderValue::from_static("x/y"));
             let is_whole = axum::body::HttpBody::size_hint(response.body()).exact().is_some();
-            assert_eq!(is_whole, count <= PIECE_ELEMENTS, "{count}");
+            assert_eq!(is_whole, count < PIECE_ELEMENTS, "{count}");
             let sent = response.into_body().collect().await.unwrap().to_bytes();
             assert_eq!(serde_json::from_slice::<Vec<usize>>(&sent).unwrap(), expected);
             assert_eq!(numbers(count).whole(), sent);

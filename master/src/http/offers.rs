@@ -8,7 +8,7 @@ use resources::collection::Resources;
 use resources::id::{AgentId, FrameworkId};
 
 use super::App;
-use super::usage::allocated_to;
+use super::usage::allocated_sum;
 use crate::leader::scheduler::Offer;
 
 /// The offers of one moment.
@@ -31,7 +31,8 @@ impl Offers {
         places.map(|place| &self.all[*place])
     }
 
-    fn of_agent(&self, agent_id: &AgentId) -> impl Iterator<Item = &Offer> {
+    /// Those of an agent.
+    pub(crate) fn of_agent(&self, agent_id: &AgentId) -> impl Iterator<Item = &Offer> {
         let places = self.by_agent.get(agent_id).into_iter().flatten();
         places.map(|place| &self.all[*place])
     }
@@ -45,10 +46,7 @@ impl Offers {
 
     /// The same, by role.
     pub(crate) fn allocated_on(&self, agent_id: &AgentId) -> Resources {
-        let mut sum = Resources::new();
-        self.of_agent(agent_id)
-            .for_each(|offer| sum.add_all(&allocated_to(&offer.resources, &offer.role)));
-        sum
+        allocated_sum(self.of_agent(agent_id).map(|offer| (&offer.role, &offer.resources)))
     }
 
     /// All of them.

@@ -329,7 +329,7 @@ async fn answer_read(
         Type::GetMetrics => answers::metrics(&read::samples(app).await),
         _ => {
             let view = app.view(incoming, consistency).await?;
-            if let Type::GetState | Type::GetTasks = kind {
+            if let Type::GetState | Type::GetTasks | Type::GetAgents = kind {
                 return large(app, incoming, view, (kind, answer_as)).await;
             }
             let view = seen.insert(view);
@@ -369,7 +369,7 @@ fn respond(answer: &master::Response, answer_as: Media) -> Response {
     response
 }
 
-/// Answers with all tasks, which may be very many.
+/// Answers with all tasks or agents, which may be very many.
 async fn large(
     app: &App,
     incoming: &Incoming,
@@ -377,12 +377,12 @@ async fn large(
     (kind, answer_as): (Type, Media),
 ) -> Result<Response, Failure> {
     let (consistency, applied) = (super::consistency(incoming)?, view.applied);
+    let offers = if kind == Type::GetTasks { Offers::default() } else { Offers::now(app).await };
+    let source = Arc::new(app.source(incoming, view, offers));
     let document = match kind {
-        Type::GetState => {
-            let source = Arc::new(app.source(incoming, view, Offers::now(app).await));
-            dump::state(&source, answer_as)
-        }
-        _ => dump::tasks(&app.source(incoming, view, Offers::default()), answer_as),
+        Type::GetState => dump::state(&source, answer_as),
+        Type::GetAgents => dump::agents(&source, answer_as),
+        _ => dump::tasks(&source, answer_as),
     };
     let mut response = document.respond(answer_as.header());
     super::staleness::mark(app, consistency, applied, &mut response);
@@ -392,7 +392,6 @@ async fn large(
 /// Answers that need the state.
 fn of_picture(app: &App, kind: Type, picture: &Picture<'_>) -> master::Response {
     match kind {
-        Type::GetAgents => answers::agents(picture),
         Type::GetFrameworks => answers::frameworks(picture),
         Type::GetExecutors => answers::executors(picture),
         Type::GetOperations => answers::operations(picture),

@@ -1,13 +1,12 @@
 //! The JSON shapes of the unversioned endpoints (spec §6.2). Numbers become doubles here and
 //! nowhere before. Pure. Must not know how the state was read. Reading order:
-//! `shapes/summary.rs`, `shapes/slave.rs`, `shapes/given.rs` (what frameworks sent, read back),
+//! `shapes/slave.rs`, `shapes/given.rs` (what frameworks sent, read back),
 //! `shapes/task.rs`, `shapes/executor.rs`, `shapes/framework.rs`. Next: `read.rs`.
 
 pub(crate) mod executor;
 pub(crate) mod framework;
 pub(crate) mod given;
 mod slave;
-mod summary;
 pub(crate) mod task;
 
 use resources::collection::Resources;
@@ -21,8 +20,8 @@ use serde::{Serialize, Serializer};
 use crate::config::Address;
 use crate::state::agents::Agent;
 
+pub(crate) use proto::convert::shown::{Amount, Summary};
 pub(crate) use slave::{Detail, RecoveredSlave, Slave};
-pub(crate) use summary::{Amount, Summary};
 
 /// A list whose elements are made while it is written: a long one never stands in memory.
 pub(crate) fn lazily<I>(elements: impl Fn() -> I) -> impl Serialize

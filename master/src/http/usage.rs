@@ -69,11 +69,7 @@ impl<'a> Usage<'a> {
 
     /// The same as one set, by role.
     pub(crate) fn allocated(&self, framework_id: &FrameworkId) -> Resources {
-        let mut sum = Resources::new();
-        for part in self.parts(framework_id) {
-            sum.add_all(&allocated_to(part.resources, part.role));
-        }
-        sum
+        allocated_sum(self.parts(framework_id).iter().map(|part| (part.role, part.resources)))
     }
 
     /// The executors of a framework.
@@ -84,23 +80,37 @@ impl<'a> Usage<'a> {
 
 /// What one framework uses, by role.
 pub(crate) fn allocated_by(state: &State, framework: &Framework) -> Resources {
-    let mut sum = Resources::new();
-    for agent in framework.agents.keys().filter_map(|agent_id| state.agent(agent_id)) {
-        let shares = agent.used_by.iter().filter(|((id, _), _)| *id == framework.id);
-        for ((_, role), resources) in shares.filter(|_| agent.is_counted()) {
-            sum.add_all(&allocated_to(resources, role));
-        }
-    }
-    sum
+    let agents = framework.agents.keys().filter_map(|agent_id| state.agent(agent_id));
+    let shares = agents.filter(|agent| agent.is_counted()).flat_map(|agent| &agent.used_by);
+    let own = shares.filter(|((id, _), _)| *id == framework.id);
+    allocated_sum(own.map(|((_, role), used)| (role, used)))
 }
 
 /// What of an agent is used, by role.
 pub(crate) fn allocated(agent: &Agent) -> Resources {
-    let mut sum = Resources::new();
-    for ((_, role), resources) in &agent.used_by {
-        sum.add_all(&allocated_to(resources, role));
+    allocated_sum(agent.used_by.iter().map(|((_, role), used)| (role, used)))
+}
+
+/// The sum of what each role has.
+pub(crate) fn by_role<'a>(
+    shares: impl Iterator<Item = (&'a Role, &'a Resources)>,
+) -> BTreeMap<&'a Role, Resources> {
+    let mut sums: BTreeMap<_, Resources> = BTreeMap::new();
+    for (role, share) in shares {
+        sums.entry(role).and_modify(|sum| sum.add_all(share)).or_insert_with(|| share.clone());
     }
-    sum
+    sums
+}
+
+/// The same as one set, each part allocated to its role.
+pub(crate) fn allocated_sum<'a>(
+    shares: impl Iterator<Item = (&'a Role, &'a Resources)>,
+) -> Resources {
+    let mut all = Resources::new();
+    for (role, sum) in by_role(shares) {
+        all.add_all(&allocated_to(&sum, role));
+    }
+    all
 }
 
 /// The same resources, allocated to a role.

@@ -1,8 +1,7 @@
-//! Prints the wire form of a message as JSON. Next: `json/decode.rs`.
-
-use base64::prelude::{BASE64_STANDARD, Engine};
+//! Prints the wire form of a message as JSON. Next: `json/scalar.rs`.
 
 use crate::fields::{Fields, Raw};
+use crate::json::scalar::{self, double, plain, quoted};
 use crate::json::tables::{Field, FieldKind, MessageIndex, Shape, Tables};
 
 const WRITTEN_BY_PROST: &str = "prost wrote the bytes";
@@ -110,14 +109,12 @@ impl Encoder<'_> {
     fn value(&self, kind: FieldKind, raw: Raw<'_>, out: &mut Vec<u8>) {
         match (kind, raw) {
             (FieldKind::Double, Raw::Fixed64(bits)) => double(f64::from_bits(bits), out),
-            (FieldKind::Int32, Raw::Varint(bits)) => json(&to_i32(bits), out),
-            (FieldKind::Int64, Raw::Varint(bits)) => json(&bits.cast_signed(), out),
-            (FieldKind::Uint32 | FieldKind::Uint64, Raw::Varint(number)) => json(&number, out),
-            (FieldKind::Bool, Raw::Varint(bit)) => json(&(bit != 0), out),
-            (FieldKind::String, Raw::Delimited(text)) => print_text(text, out),
-            (FieldKind::Bytes, Raw::Delimited(bytes)) => {
-                quoted(BASE64_STANDARD.encode(bytes).as_bytes(), out)
-            }
+            (FieldKind::Int32, Raw::Varint(bits)) => plain(&to_i32(bits), out),
+            (FieldKind::Int64, Raw::Varint(bits)) => plain(&bits.cast_signed(), out),
+            (FieldKind::Uint32 | FieldKind::Uint64, Raw::Varint(number)) => plain(&number, out),
+            (FieldKind::Bool, Raw::Varint(bit)) => plain(&(bit != 0), out),
+            (FieldKind::String, Raw::Delimited(text)) => scalar::text(text, out),
+            (FieldKind::Bytes, Raw::Delimited(bytes)) => scalar::bytes(bytes, out),
             (FieldKind::Enum(index), Raw::Varint(bits)) => {
                 match self.tables.enumeration(index).name(to_i32(bits)) {
                     Some(name) => quoted(name.as_bytes(), out),
@@ -212,52 +209,4 @@ fn zero(kind: FieldKind) -> Raw<'static> {
 #[expect(clippy::cast_possible_truncation, reason = "the rule of the wire format")]
 fn to_i32(bits: u64) -> i32 {
     bits.cast_signed() as i32
-}
-
-/// JSON has no infinities: Mesos reads these words, and no number at all for NaN.
-fn double(number: f64, out: &mut Vec<u8>) {
-    if number.is_finite() {
-        json(&number, out);
-    } else if number.is_nan() {
-        out.extend_from_slice(b"null");
-    } else if number.is_sign_negative() {
-        out.extend_from_slice(b"\"-Infinity\"");
-    } else {
-        out.extend_from_slice(b"\"Infinity\"");
-    }
-}
-
-/// In pure ASCII: clients exist that count characters where a record's length counts bytes.
-fn print_text(text: &[u8], out: &mut Vec<u8>) {
-    // Without an early end, so that many bytes are looked at at once.
-    let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\');
-    match text.iter().fold(true, |so_far, byte| so_far & is_plain(*byte)) {
-        true => quoted(text, out),
-        false => escaped(std::str::from_utf8(text).expect(WRITTEN_BY_PROST), out),
-    }
-}
-
-fn quoted(plain: &[u8], out: &mut Vec<u8>) {
-    out.push(b'"');
-    out.extend_from_slice(plain);
-    out.push(b'"');
-}
-
-#[cold]
-fn escaped(text: &str, out: &mut Vec<u8>) {
-    for character in serde_json::Value::from(text).to_string().chars() {
-        if let Ok(byte) = u8::try_from(character)
-            && byte.is_ascii()
-        {
-            out.push(byte);
-            continue;
-        }
-        for unit in character.encode_utf16(&mut [0; 2]) {
-            out.extend_from_slice(format!("\\u{unit:04x}").as_bytes());
-        }
-    }
-}
-
-fn json<T: serde::Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, value).expect("plain values print into memory");
 }

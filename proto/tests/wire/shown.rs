@@ -1,17 +1,23 @@
-//! A task that is written directly is the one that prost writes.
+//! A task or an agent that is written directly is the one that prost writes.
 
+use proptest::prelude::*;
 use prost::Message as _;
-use proto::convert::shown::ShownTask;
-use proto::convert::{resource, status};
+use proto::convert::shown::{Listed, ShownAgent, ShownAgentInfo, ShownTask};
+use proto::convert::{attribute, resource, status};
 use proto::json;
 use proto::mesos::v1;
+use proto::mesos::v1::agent_info::{Capability, capability};
+use proto::mesos::v1::master::response::{GetAgents, get_agents};
+use resources::collection::Resources;
 use resources::form::Format;
 use resources::resource::Resource;
 use resources::role::Role;
 use resources::task::TaskState;
+use resources::time::Timestamp;
 use serde_json::{Value, json};
 
-use crate::samples::{refined, samples};
+use crate::arbitrary;
+use crate::samples::{refined, registration, samples};
 
 /// A task with these members beside the required ones.
 fn task<M: prost::Name + Default>(members: &[&Value]) -> M {
@@ -40,12 +46,12 @@ fn assert_shown_as(expected: &v1::Task, info: &[u8], resources: &[Resource]) {
     };
     assert_eq!(shown.message(), *expected);
     let (mut written, mut printed) = (Vec::new(), Vec::new());
-    shown.write_within(&[2], &mut written);
-    shown.print(&mut printed);
+    ShownTask::append_all(&[shown], Listed::Wire { within: &[], list: 2 }, &mut written);
+    ShownTask::append_all(&[shown], Listed::Json, &mut printed);
     let list =
         v1::master::response::GetTasks { tasks: vec![expected.clone()], ..Default::default() };
     assert_eq!(written, list.encode_to_vec());
-    assert_eq!(printed, json::encode(expected));
+    assert_eq!(String::from_utf8(printed), String::from_utf8(json::encode(expected)));
 }
 
 #[test]
@@ -83,4 +89,74 @@ fn every_field_is_shown() {
         let info: v1::TaskInfo = task(&[&given, &users]);
         assert_shown_as(&expected, &info.encode_to_vec(), &resources);
     }
+}
+
+proptest! {
+    #[test]
+    fn whatever_was_given_is_shown(given in arbitrary::message::<v1::TaskInfo>()) {
+        let given = v1::TaskInfo { command: None, executor: None, ..given };
+        let info = given.encode_to_vec();
+        let v1::TaskInfo { labels, discovery, container, health_check, kill_policy, .. } = given;
+        let expected = v1::Task {
+            labels, discovery, container, health_check, kill_policy,
+            limits: given.limits,
+            ..task(&[])
+        };
+        assert_shown_as(&expected, &info, &[]);
+    }
+}
+
+#[test]
+fn every_field_of_an_agent_is_shown() {
+    let (given, id, role) = (registration().info, "a".parse().unwrap(), "ads".parse().unwrap());
+    let all: Resources = samples().into_iter().chain([refined()]).collect();
+    let all = all.map(|it| Resource { allocation_role: None, ..it.clone() });
+    let shown = || ShownAgent {
+        info: ShownAgentInfo { id: &id, given: &given, resources: all.iter().collect() },
+        active: true,
+        pid: "p".to_owned(),
+        registered_at: Timestamp::from_nanos(1),
+        reregistered_at: Some(Timestamp::from_nanos(2)),
+        total: all.iter().collect(),
+        allocated: vec![(&role, all.clone())],
+        offered: vec![(&role, all.clone()); 2],
+        capabilities: &[capability::Type::MultiRole],
+        deactivated: false,
+        drain_info: Some(v1::DrainInfo::default()),
+        draining_since: Some(Timestamp::from_nanos(3)),
+    };
+    let time = |nanoseconds| Some(v1::TimeInfo { nanoseconds });
+    let allocated = || {
+        let own =
+            all.iter().map(|it| Resource { allocation_role: Some(role.clone()), ..it.clone() });
+        own.map(|resource| resource::to_wire(&resource, Format::Endpoint))
+    };
+    let expected = get_agents::Agent {
+        agent_info: v1::AgentInfo {
+            hostname: "host".to_owned(),
+            resources: resource::list_to_wire(all.iter(), Format::Post),
+            attributes: given.attributes.iter().map(attribute::to_wire).collect(),
+            id: Some(v1::AgentId { value: "a".to_owned() }),
+            port: Some(5051),
+            domain: None,
+        },
+        active: true,
+        version: given.version.clone(),
+        pid: Some("p".to_owned()),
+        registered_time: time(1),
+        reregistered_time: time(2),
+        total_resources: resource::list_to_wire(all.iter(), Format::Endpoint),
+        allocated_resources: allocated().collect(),
+        offered_resources: allocated().chain(allocated()).collect(),
+        capabilities: vec![Capability { r#type: Some(capability::Type::MultiRole.into()) }],
+        resource_providers: Vec::new(),
+        deactivated: Some(false),
+        drain_info: Some(v1::DrainInfo::default()),
+        estimated_drain_start_time: time(3),
+    };
+    let (mut written, mut printed) = (Vec::new(), Vec::new());
+    shown().append(Listed::Wire { within: &[], list: 1 }, &mut written);
+    shown().append(Listed::Json, &mut printed);
+    assert_eq!(String::from_utf8(printed), String::from_utf8(json::encode(&expected)));
+    assert_eq!(written, GetAgents { agents: vec![expected], ..Default::default() }.encode_to_vec());
 }

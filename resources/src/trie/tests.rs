@@ -58,9 +58,13 @@ proptest! {
             prop_assert_eq!(first, model.iter().next().map(|(key, value)| (&**key, value)));
             for (bytes, number) in model {
                 prop_assert_eq!(trie.get(&Key::from_bytes(bytes)), Some(number));
+                let rest = model.range(bytes.clone()..).map(|(_, number)| number);
+                prop_assert!(trie.values_from(&Key::from_bytes(bytes)).unwrap().eq(rest));
             }
             let expected = model.get(&beginning);
             prop_assert_eq!(trie.get(&Key::from_bytes(&beginning)), expected);
+            let rest = trie.values_from(&Key::from_bytes(&beginning));
+            prop_assert_eq!(rest.is_some(), expected.is_some());
             let beginning_so = model.iter().filter(|(key, _)| key.starts_with(&beginning));
             prop_assert!(trie.starting_with(&beginning).eq(beginning_so.map(|(_, n)| n)));
         }

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::auth::{Authorizer, Viewer};
+use crate::http::dump::tests::get_state;
 use crate::http::offers::Offers;
 use crate::http::shapes::tests::view;
 
@@ -20,7 +21,10 @@ fn printed(response: &Response) -> Value {
 
 #[test]
 fn agents_come_in_the_endpoint_form() {
-    let answer = told(agents);
+    let answer = told(|picture| Response {
+        get_agents: get_state(picture).get_agents,
+        ..of(Type::GetAgents)
+    });
     assert_eq!(answer["type"], "GET_AGENTS");
     let agent = &answer["get_agents"]["agents"][0];
     assert_eq!(agent["pid"], "slave(1)@127.0.0.1:5061");

@@ -5,12 +5,12 @@ use std::iter;
 
 use proto::convert;
 use proto::mesos::v1;
+use proto::mesos::v1::master::Event as Message;
 use proto::mesos::v1::master::event::{
     AgentAdded, AgentRemoved, AgentUpdated, FrameworkAdded, FrameworkRemoved, FrameworkUpdated,
     OperationUpdated, QuotaUpdated, ReservationExpiring, ResourcesUpdated, Subscribed, TaskAdded,
     TaskUpdated, Type,
 };
-use proto::mesos::v1::master::{Event as Message, response::GetState};
 use resources::form::Format;
 use resources::framework::FrameworkInfo;
 use resources::id::{AgentId, OperationId};
@@ -34,14 +34,10 @@ fn of(kind: Type) -> Message {
     Message { r#type: Some(kind.into()), ..Message::default() }
 }
 
-/// The first word of a stream: the state, unless the client has it.
-pub(super) fn subscribed(
-    get_state: Option<GetState>,
-    from: Place,
-    vocabulary: Vocabulary,
-) -> Message {
+/// The first word of a stream, without the state.
+pub(super) fn subscribed(from: Place, vocabulary: Vocabulary) -> Message {
     let heartbeat_interval_seconds = Some(f64::from(HEARTBEAT_SECONDS));
-    let subscribed = Subscribed { get_state, heartbeat_interval_seconds };
+    let subscribed = Subscribed { get_state: None, heartbeat_interval_seconds };
     placed(Message { subscribed: Some(subscribed), ..of(Type::Subscribed) }, from, vocabulary)
 }
 
@@ -87,7 +83,7 @@ fn mesos(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
             Message { task_updated, ..of(Type::TaskUpdated) }
         }
         Event::AgentAdded(agent) => {
-            let agent = agents::by_itself(agent, viewer);
+            let agent = agents::by_itself(agent, viewer).message();
             Message { agent_added: Some(AgentAdded { agent }), ..of(Type::AgentAdded) }
         }
         Event::AgentRemoved(id) => {
@@ -126,7 +122,7 @@ fn mesos(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
 fn ours(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
     match &told.record.event {
         Event::AgentUpdated(agent) => {
-            let agent = agents::by_itself(agent, viewer);
+            let agent = agents::by_itself(agent, viewer).message();
             let agent_updated = Some(AgentUpdated { agent });
             Some(Message { agent_updated, ..of(Type::AgentUpdated) })
         }

@@ -19,8 +19,7 @@ use edge::media::Media;
 use super::error::Failure;
 use super::incoming::Incoming;
 use super::offers::Offers;
-use super::picture::Picture;
-use super::{App, answers};
+use super::{App, dump, records};
 use crate::history::Place;
 use crate::leader::{Consistency, Leadership};
 
@@ -85,17 +84,20 @@ pub(super) async fn open(
         return Err(app.not_here(incoming));
     };
     let audience = Audience::new(&app.config.authorizer, media, vocabulary, incoming);
-    let (get_state, from) = match begin {
+    let from = match begin {
+        Begin::State | Begin::Now => Place::behind(view.applied),
+        Begin::After(place) => app.feed.admit(place)?,
+    };
+    let subscribed = encode::subscribed(from, vocabulary);
+    let first = match begin {
         Begin::State => {
-            let offers = Offers::now(app).await;
-            let picture = Picture { view: &view, offers: &offers, viewer: app.viewer(incoming) };
-            (Some(answers::get_state(&picture)), Place::behind(view.applied))
+            let source = Arc::new(app.source(incoming, view, Offers::now(app).await));
+            dump::subscribed(&source, media, &subscribed).record().await
         }
-        Begin::After(place) => (None, app.feed.admit(place)?),
-        Begin::Now => (None, Place::behind(view.applied)),
+        Begin::After(_) | Begin::Now => records::frame(media, &subscribed),
     };
     let opening = Opening {
-        first: encode::subscribed(get_state, from, vocabulary),
+        first,
         from,
         audience,
         term,

@@ -11,7 +11,6 @@ use axum::body::{Body, Bytes};
 use axum::response::Response;
 use futures::stream;
 use http::header::CONTENT_TYPE;
-use proto::mesos::v1::master::Event;
 use resources::id::Term;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
@@ -27,7 +26,8 @@ use crate::leader::Leadership;
 
 /// What a stream begins with.
 pub(super) struct Opening {
-    pub(super) first: Event,
+    /// The record of SUBSCRIBED.
+    pub(super) first: Bytes,
     /// Everything behind this place is told.
     pub(super) from: Place,
     pub(super) audience: Audience,
@@ -76,7 +76,7 @@ impl Subscriber {
         let mut heartbeat = tokio::time::interval_at(Instant::now(), period);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
-            first: Some(records::frame(audience.media, &first)),
+            first: Some(first),
             next: Vec::new().into_iter(),
             upto: from,
             moves: live.moves(),

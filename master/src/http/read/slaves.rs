@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use resources::id::AgentId;
-
 use super::put;
 use crate::http::document::{Document, Joined};
 use crate::http::picture::{Picture, Source};
@@ -28,29 +26,17 @@ pub(super) fn lists(
         put(&Slave::of(picture, agent, detail), out);
     };
     document.text(r#""slaves":["#);
-    list(document, source, counted(), slave);
+    document.agents((source, counted()), Joined::ByCommas, slave);
     document.text(r#"],"recovered_slaves":["#);
-    list(document, source, away, |_, agent, out| put(&RecoveredSlave::of(agent), out));
+    document.agents((source, away), Joined::ByCommas, |_, agent, out| {
+        put(&RecoveredSlave::of(agent), out)
+    });
     if detail == Detail::Full {
         document.text(r#"],"unreachable_slaves":["#);
-        list(document, source, state.unreachable_agents().filter(is_wanted), slave);
+        let unreachable = state.unreachable_agents().filter(is_wanted);
+        document.agents((source, unreachable), Joined::ByCommas, slave);
     }
     document.text("]");
-}
-
-fn list<'a>(
-    document: &mut Document,
-    source: &Arc<Source>,
-    agents: impl Iterator<Item = &'a Agent>,
-    print: impl Fn(&Picture<'_>, &Agent, &mut Vec<u8>) + Send + Sync + 'static,
-) {
-    let ids: Vec<AgentId> = agents.map(|agent| agent.id.clone()).collect();
-    let source = Arc::clone(source);
-    document.list(ids.len(), Joined::ByCommas, move |place, out| {
-        let picture = source.picture();
-        let agent = picture.view.state.agent(&ids[place]);
-        print(&picture, agent.expect("the image has every agent that was in it"), out);
-    });
 }
 
 #[cfg(test)]

@@ -5,23 +5,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::response::Response;
+use proto::convert::shown::unversioned::TaskShape;
 use serde::Serialize;
 
-use super::{document, open_object, put, slaves};
+use super::{document, open_object, slaves};
 use crate::http::App;
 use crate::http::about::{self, Version};
 use crate::http::document::{Document, Joined};
 use crate::http::error::Failure;
 use crate::http::incoming::Incoming;
-use crate::http::picture::{Picture, Reach, Source};
+use crate::http::lists::Tasks;
+use crate::http::picture::{Picture, Source};
 use crate::http::redirect::Standing as Leading;
 use crate::http::shapes::framework::{FrameworkShape, Standing};
-use crate::http::shapes::task::TaskShape;
 use crate::http::shapes::{self, Detail};
 use crate::http::usage::Usage;
 use crate::leader::View;
 use crate::metrics;
-use crate::state::{Framework, Task};
+use crate::state::Framework;
 
 /// Everything that is no list.
 #[derive(Serialize)]
@@ -81,14 +82,15 @@ pub(in crate::http) fn state(
 ) -> Result<Response, Failure> {
     let picture = source.picture();
     let head = open_object(&head(app, &picture))?;
+    let usage = Usage::of(&picture.view.state);
     document(incoming, |document| {
         document.text(head);
         document.text(",");
         slaves::lists(document, source, None, Detail::Summaries);
         document.text(r#","frameworks":["#);
-        frameworks(document, &picture, Standing::Live)?;
+        frameworks(document, &picture, &usage, Standing::Live)?;
         document.text(r#"],"completed_frameworks":["#);
-        frameworks(document, &picture, Standing::Completed)?;
+        frameworks(document, &picture, &usage, Standing::Completed)?;
         document.text(r#"],"orphan_tasks":[],"unregistered_frameworks":[]}"#);
         Ok(())
     })
@@ -121,9 +123,9 @@ fn head<'a>(app: &'a App, picture: &Picture<'a>) -> Head<'a> {
 fn frameworks(
     document: &mut Document,
     picture: &Picture<'_>,
+    usage: &Usage<'_>,
     standing: Standing,
 ) -> Result<(), Failure> {
-    let usage = Usage::of(&picture.view.state);
     let frameworks: Vec<&Framework> = match standing {
         Standing::Live => picture.frameworks().collect(),
         Standing::Completed => picture.completed_frameworks().collect(),
@@ -132,25 +134,18 @@ fn frameworks(
         if place > 0 {
             document.text(",");
         }
-        let shape = FrameworkShape { picture: *picture, usage: &usage, framework, standing };
+        let shape = FrameworkShape { picture: *picture, usage, framework, standing };
         document.text(open_object(&shape.without_tasks())?);
-        let seen = |task: &&Arc<Task>| picture.sees_task(framework, task);
-        let of = |reach| {
-            let tasks = framework.tasks.values().filter(move |task| Reach::of(task) == reach);
-            tasks.filter(seen).cloned().collect()
-        };
-        let completed = framework.completed_tasks.values().filter(seen).cloned().collect();
-        tasks(document, r#","tasks":["#, of(Reach::Reachable));
-        tasks(document, r#"],"unreachable_tasks":["#, of(Reach::Unreachable));
-        tasks(document, r#"],"completed_tasks":["#, completed);
+        let tasks = Tasks::of(picture, framework);
+        for (begin, list) in [
+            (r#","tasks":["#, tasks.reachable),
+            (r#"],"unreachable_tasks":["#, tasks.unreachable),
+            (r#"],"completed_tasks":["#, tasks.completed),
+        ] {
+            document.text(begin);
+            document.tasks(list, Joined::ByCommas, TaskShape::append_all);
+        }
         document.text("]}");
     }
     Ok(())
-}
-
-fn tasks(document: &mut Document, begin: &'static str, tasks: Vec<Arc<Task>>) {
-    document.text(begin);
-    document.list(tasks.len(), Joined::ByCommas, move |place, out| {
-        put(&TaskShape::of(&tasks[place]), out);
-    });
 }

@@ -12,7 +12,7 @@ use crate::http::error::Failure;
 use crate::http::incoming::Incoming;
 use crate::http::picture::Picture;
 use crate::http::shapes::lazily;
-use crate::http::shapes::task::TaskShape;
+use crate::http::shapes::task;
 use crate::state::tasks::Task;
 
 /// Tasks on a page where the client does not say.
@@ -30,7 +30,7 @@ pub(in crate::http) fn tasks(
 ) -> Result<Response, Failure> {
     let page = Page::of(incoming.query()?);
     let tasks = page.of_these(all(picture));
-    json(incoming, &Tasks { tasks: lazily(|| tasks.iter().map(|task| TaskShape::of(task))) })
+    json(incoming, &Tasks { tasks: lazily(|| tasks.iter().map(|task| task::shape(task))) })
 }
 
 /// Every task on record.

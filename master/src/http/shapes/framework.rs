@@ -8,7 +8,7 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
 use super::executor::ExecutorShape;
-use super::task::TaskShape;
+use super::task;
 use super::{Summary, given, lazily, seconds};
 use crate::http::picture::{Picture, Reach};
 use crate::http::usage::Usage;
@@ -131,10 +131,10 @@ impl<'a> FrameworkShape<'a> {
 
     fn lists<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
         let (picture, framework) = (&self.picture, self.framework);
-        let tasks = |reach| lazily(move || picture.tasks(framework, reach).map(TaskShape::of));
+        let tasks = |reach| lazily(move || picture.tasks(framework, reach).map(task::shape));
         map.serialize_entry("tasks", &tasks(Reach::Reachable))?;
         map.serialize_entry("unreachable_tasks", &tasks(Reach::Unreachable))?;
-        let completed = || picture.completed_tasks(framework).map(TaskShape::of);
+        let completed = || picture.completed_tasks(framework).map(task::shape);
         map.serialize_entry("completed_tasks", &lazily(completed))
     }
 

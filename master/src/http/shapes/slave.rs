@@ -9,8 +9,7 @@ use resources::id::AgentId;
 use resources::message::{Attribute, AttributeValue};
 use serde::Serialize;
 
-use super::summary::{Amount, Summary};
-use super::{forms, pid, seconds};
+use super::{Amount, Summary, forms, pid, seconds};
 use crate::http::about::AGENT_CAPABILITIES;
 use crate::http::picture::Picture;
 use crate::http::usage;

@@ -1,91 +1,15 @@
-//! A task as `/tasks` and `/state` show it (spec §6.2). Pure. Next: `executor.rs`.
+//! Tasks as the unversioned endpoints show and count them (spec §6.2). Pure. Next: `executor.rs`.
 
-use std::collections::BTreeMap;
-
-use proto::convert::shown::GivenStatus;
-use resources::task::{TaskState, TaskStatus};
+use proto::convert::shown::unversioned::TaskShape;
+use resources::task::TaskState;
 use serde::Serialize;
-use serde_json::Value;
 
-use super::{Amount, Summary, given, seconds};
+use crate::http::answers::tasks::shown;
 use crate::state::tasks::Task;
 
-/// A task.
-#[derive(Debug, Serialize)]
-pub(crate) struct TaskShape<'a> {
-    id: &'a str,
-    name: &'a str,
-    framework_id: &'a str,
-    /// Empty for a command.
-    executor_id: &'a str,
-    slave_id: &'a str,
-    state: &'static str,
-    resources: Summary<'a>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    limits: BTreeMap<String, Amount>,
-    role: &'a str,
-    /// The last one alone: the ones before are not kept.
-    statuses: Vec<StatusShape>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    user: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    labels: Option<Vec<Value>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    discovery: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    container: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    health_check: Option<Value>,
-}
-
-/// What was said of a task.
-#[derive(Debug, Serialize)]
-struct StatusShape {
-    state: &'static str,
-    timestamp: f64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    labels: Option<Vec<Value>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    container_status: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    healthy: Option<bool>,
-}
-
-impl<'a> TaskShape<'a> {
-    pub(crate) fn of(task: &'a Task) -> Self {
-        let info = given::task(task);
-        let limits = info.limits.iter();
-        Self {
-            id: task.task_id.as_str(),
-            name: &task.name,
-            framework_id: task.framework_id.as_str(),
-            executor_id: task.executor_id.as_ref().map_or("", |id| id.as_str()),
-            slave_id: task.agent_id.as_str(),
-            state: task.state.as_str(),
-            resources: Summary::of(task.resources.iter()),
-            limits: limits.map(|(name, limit)| (name.clone(), given::limit(limit))).collect(),
-            role: task.role.as_str(),
-            statuses: task.status.as_deref().map(StatusShape::of).into_iter().collect(),
-            user: info.user().map(str::to_owned),
-            labels: info.labels.as_ref().map(given::labels),
-            discovery: info.discovery.as_deref().map(given::json),
-            container: info.container.as_deref().map(given::json),
-            health_check: info.health_check.as_deref().map(given::json),
-        }
-    }
-}
-
-impl StatusShape {
-    fn of(status: &TaskStatus) -> Self {
-        let wire = GivenStatus::of(status);
-        Self {
-            state: status.state.as_str(),
-            timestamp: seconds(status.at),
-            labels: wire.labels.as_ref().map(given::labels),
-            container_status: wire.container_status.as_deref().map(given::json),
-            healthy: status.healthy,
-        }
-    }
+/// A task of `/tasks` and `/frameworks`.
+pub(crate) fn shape(task: &Task) -> TaskShape<'_> {
+    TaskShape::of(&shown(task))
 }
 
 /// States that `/state-summary` counts, in Mesos' order.

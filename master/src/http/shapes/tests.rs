@@ -1,7 +1,7 @@
 //! The shapes of `/slaves` and `/state`, key by key, and what a reader who may not see a role is
 //! shown.
 
-mod work;
+pub(in crate::http) mod work;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

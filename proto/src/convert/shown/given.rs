@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use prost::Message;
 use resources::task::TaskStatus;
 
-use crate::convert::status::time_info;
 use crate::mesos::v1;
 
 /// A part of `mesos.v1.TaskInfo`.
@@ -63,28 +62,22 @@ impl GivenTask {
     }
 }
 
-/// The last fields of `mesos.v1.TaskStatus`.
+/// A part of `mesos.v1.TaskStatus`.
 #[derive(Message)]
-pub struct GivenStatus {
-    /// Its executor's marks.
+pub(super) struct GivenStatus {
     #[prost(message, optional, tag = "12")]
-    pub labels: Option<v1::Labels>,
-    /// What the task runs in.
+    pub(super) labels: Option<v1::Labels>,
     #[prost(message, optional, boxed, tag = "13")]
-    pub container_status: Option<Box<v1::ContainerStatus>>,
-    #[prost(message, optional, tag = "14")]
-    unreachable_time: Option<v1::TimeInfo>,
+    pub(super) container_status: Option<Box<v1::ContainerStatus>>,
     #[prost(message, optional, tag = "15")]
-    check_status: Option<v1::CheckStatusInfo>,
+    pub(super) check_status: Option<v1::CheckStatusInfo>,
     #[prost(message, optional, tag = "16")]
-    limitation: Option<v1::TaskResourceLimitation>,
+    pub(super) limitation: Option<v1::TaskResourceLimitation>,
 }
 
 impl GivenStatus {
     /// Of a status on record.
-    #[must_use]
-    pub fn of(status: &TaskStatus) -> Self {
-        let stored = Self::decode(status.wire.as_bytes()).unwrap_or_default();
-        Self { unreachable_time: status.unreachable_at.map(time_info), ..stored }
+    pub(super) fn of(status: &TaskStatus) -> Self {
+        Self::decode(status.wire.as_bytes()).unwrap_or_default()
     }
 }

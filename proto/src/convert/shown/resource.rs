@@ -1,83 +1,84 @@
-//! The wire form of a task's resource: `mesos.v1.Resource` in the format POST. Next:
-//! `../quota.rs`.
+//! `mesos.v1.Resource`, in the formats POST and ENDPOINT (spec §1.4). Next: `agent.rs`.
 
 use resources::form::Format;
 use resources::resource::{Reservation, ReservationKind, Resource};
 use resources::role::Role;
 use resources::value::Value;
 
-use super::{put_enum, put_id, put_message, put_text};
+use super::write_labels;
 use crate::convert::resource::to_wire;
-use crate::fields::{put_delimited, put_fixed64, put_nested, put_varint};
 use crate::mesos::v1::resource::reservation_info;
 use crate::mesos::v1::value;
+use crate::pen::Pen;
 
-/// The resource as allocated to `role`.
-pub(super) fn write(resource: &Resource, role: &Role, out: &mut Vec<u8>) {
-    put_text(1, Some(&resource.name), out);
-    write_value(&resource.value, out);
+/// The resource, as allocated to a role or to none.
+pub(super) fn write(resource: &Resource, role: Option<&Role>, format: Format, pen: &mut impl Pen) {
+    // Older clients read one level of reservations at most.
+    let (old_role, old_level) = match (format, &resource.reservations[..]) {
+        (Format::Endpoint, []) => (Some("*"), None),
+        (Format::Endpoint, [only]) => (Some(only.role.as_str()), Some(only)),
+        _ => (None, None),
+    };
+    pen.text((1, "name"), &resource.name);
+    write_value(&resource.value, pen);
+    pen.optional_text((6, "role"), old_role);
     if resource.disk.is_some() {
-        put_message(7, to_wire(resource, Format::Post).disk.as_deref(), out);
+        pen.built((7, "disk"), to_wire(resource, Format::Post).disk.as_deref());
+    }
+    if let Some(level) = old_level.filter(|level| level.kind == ReservationKind::Dynamic) {
+        pen.message((8, "reservation"), |pen| write_marks(level, pen));
     }
     if resource.revocable {
-        put_delimited(9, &[], out);
+        pen.message((9, "revocable"), |_| {});
     }
     if resource.shared {
-        put_delimited(10, &[], out);
+        pen.message((10, "shared"), |_| {});
     }
-    put_id(11, Some(role.as_str()), out);
-    put_id(12, resource.provider_id.as_ref().map(|id| id.as_str()), out);
-    for reservation in &resource.reservations {
-        put_nested(13, out, |out| write_reservation(reservation, out));
+    if let Some(role) = role {
+        pen.message((11, "allocation_info"), |pen| pen.text((1, "role"), role.as_str()));
     }
+    pen.id((12, "provider_id"), resource.provider_id.as_ref().map(|id| id.as_str()));
+    pen.list((13, "reservations"), &resource.reservations[..], write_reservation);
 }
 
-fn write_value(value: &Value, out: &mut Vec<u8>) {
+fn write_value(value: &Value, pen: &mut impl Pen) {
+    let named = |kind: value::Type| (kind.into(), kind.as_str_name());
     match value {
         Value::Scalar(scalar) => {
-            put_enum(2, value::Type::Scalar, out);
-            put_nested(3, out, |out| put_fixed64(1, scalar.to_f64().to_bits(), out));
+            pen.enumerator((2, "type"), named(value::Type::Scalar));
+            pen.message((3, "scalar"), |pen| pen.double((1, "value"), scalar.to_f64()));
         }
         Value::Ranges(ranges) => {
-            put_enum(2, value::Type::Ranges, out);
-            put_list(4, ranges.as_slice(), out, |range, out| {
-                put_varint(1, range.begin, out);
-                put_varint(2, range.end, out);
+            pen.enumerator((2, "type"), named(value::Type::Ranges));
+            pen.message((4, "ranges"), |pen| {
+                pen.list((1, "range"), ranges.as_slice(), |range, pen| {
+                    pen.number((1, "begin"), range.begin);
+                    pen.number((2, "end"), range.end);
+                });
             });
         }
         Value::Set(set) => {
-            put_enum(2, value::Type::Set, out);
-            put_list(5, &set.0, out, |item, out| out.extend_from_slice(item.as_bytes()));
+            pen.enumerator((2, "type"), named(value::Type::Set));
+            pen.built((5, "set"), Some(&value::Set { item: set.0.iter().cloned().collect() }));
         }
     }
 }
 
-fn write_reservation(reservation: &Reservation, out: &mut Vec<u8>) {
-    put_text(1, reservation.principal.as_ref().map(|principal| principal.as_str()), out);
-    if !reservation.labels.is_empty() {
-        put_list(2, reservation.labels.as_slice(), out, |label, out| {
-            put_text(1, Some(&label.key), out);
-            put_text(2, label.value.as_deref(), out);
-        });
-    }
-    put_text(3, Some(reservation.role.as_str()), out);
-    let kind = match reservation.kind {
+fn write_reservation(level: &Reservation, pen: &mut impl Pen) {
+    write_marks(level, pen);
+    pen.text((3, "role"), level.role.as_str());
+    let kind = match level.kind {
         ReservationKind::Static => reservation_info::Type::Static,
         ReservationKind::Dynamic => reservation_info::Type::Dynamic,
     };
-    put_enum(4, kind, out);
+    pen.enumerator((4, "type"), (kind.into(), kind.as_str_name()));
 }
 
-/// A message whose only field is a list.
-fn put_list<T>(
-    number: u32,
-    elements: impl IntoIterator<Item = T>,
-    out: &mut Vec<u8>,
-    write: impl Fn(T, &mut Vec<u8>),
-) {
-    put_nested(number, out, |out| {
-        for element in elements {
-            put_nested(1, out, |out| write(element, out));
-        }
-    });
+/// Who reserved, and under which labels.
+fn write_marks(level: &Reservation, pen: &mut impl Pen) {
+    pen.optional_text((1, "principal"), level.principal.as_ref().map(|name| name.as_str()));
+    if !level.labels.is_empty() {
+        let labels = level.labels.as_slice().iter();
+        write_labels((2, "labels"), labels.map(|it| (&*it.key, it.value.as_deref())), pen);
+    }
 }

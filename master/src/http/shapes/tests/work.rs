@@ -14,13 +14,15 @@ use serde_json::Value;
 
 use super::*;
 use crate::http::answers;
+use crate::http::dump::tests::get_state;
 use crate::http::roles::Roles;
 use crate::http::shapes::framework::{FrameworkShape, Standing};
-use crate::http::shapes::task::TaskShape;
+use crate::http::shapes::task;
 use crate::http::usage::Usage;
 use crate::leader::scheduler::Offer;
 use crate::state::accept::{Accept, LaunchedTask, Step};
 use crate::state::command::Subscription;
+use crate::state::presence::Presence;
 
 /// What the tests look at.
 struct Scene {
@@ -144,9 +146,37 @@ fn launch(state: &mut State, index: u64, framework_id: &FrameworkId) {
         resources: plain("cpus:0.5"),
         wire: Opaque::default(),
     };
-    let offered = plain("cpus:8;mem:1024").into_iter().chain([reserved(VOLUME)]).collect();
     let launched = |task, executor| LaunchedTask { task, executor, refused: None };
     let tasks = vec![launched(server, None), launched(worker, Some(executor))];
+    accept(state, index, framework_id, tasks);
+}
+
+/// 150 tasks, of which the second fifty are Eve's: as they begin, while their agent is
+/// unreachable, and when their framework is removed.
+pub(in crate::http) fn many_tasks() -> [View; 3] {
+    let mut state = state();
+    let framework_id = subscribe(&mut state, 5);
+    let launched = |number| {
+        let user = (number / 50 == 1).then(|| "eve".to_owned());
+        let command = Some(v1::CommandInfo { user, ..v1::CommandInfo::default() });
+        let wire = v1::TaskInfo { command, ..v1::TaskInfo::default() }.encode_to_vec().into();
+        let name = format!("t{number}");
+        let task = TaskInfo { task_id: task_id(&name), name, resources: plain("mem:1"), wire };
+        LaunchedTask { task, executor: None, refused: None }
+    };
+    accept(&mut state, 6, &framework_id, (0..150).map(launched).collect());
+    let begun = of(&state);
+    let (agent_id, deadline) = (AgentId::parse("c-S0").unwrap(), Timestamp::from_nanos(8));
+    apply(&mut state, 7, CommandKind::Depart { agents: vec![(agent_id.clone(), deadline)] });
+    let Presence::Away(witness) = state.agent(&agent_id).unwrap().presence else { panic!("here") };
+    apply(&mut state, 8, CommandKind::MarkUnreachable { agent_id, witness });
+    let unreachable = of(&state);
+    apply(&mut state, 9, CommandKind::RemoveFramework { framework_id, witness: None });
+    [begun, unreachable, of(&state)]
+}
+
+fn accept(state: &mut State, index: u64, framework_id: &FrameworkId, tasks: Vec<LaunchedTask>) {
+    let offered = plain("cpus:8;mem:1024").into_iter().chain([reserved(VOLUME)]).collect();
     let accept = Accept {
         framework_id: framework_id.clone(),
         agent_id: AgentId::parse("c-S0").unwrap(),
@@ -248,7 +278,7 @@ fn an_agent_shows_what_is_used_and_offered() {
 fn get_tasks_and_get_executors() {
     let scene = Scene::new();
     let answer = scene.printed(|picture| v1::master::Response {
-        get_tasks: answers::get_state(picture).get_tasks,
+        get_tasks: get_state(picture).get_tasks,
         ..v1::master::Response::default()
     });
     let tasks = answer["get_tasks"]["tasks"].as_array().unwrap();
@@ -351,7 +381,7 @@ fn a_removed_framework_keeps_its_end() {
     let tasks: Vec<_> = picture
         .known_tasks(framework)
         .chain(picture.completed_tasks(framework))
-        .map(|task| serde_json::to_value(TaskShape::of(task)).unwrap()["state"].clone())
+        .map(|task| serde_json::to_value(task::shape(task)).unwrap()["state"].clone())
         .collect();
     assert_eq!(tasks, ["TASK_KILLED", "TASK_KILLED"]);
 }

@@ -1,5 +1,5 @@
 //! Sums of resources by name, as every unversioned endpoint prints them (spec §6.2): numbers for
-//! scalars, texts for ranges and sets. Numbers become doubles here. Next: `slave.rs`.
+//! scalars, texts for ranges and sets. Numbers become doubles here. Next: `unversioned.rs`.
 
 use std::borrow::Cow;
 
@@ -13,11 +13,11 @@ const ALWAYS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 
 /// Amounts by name. There are few names, so that a list is faster than a map.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Summary<'a>(Vec<(Cow<'a, str>, Value)>);
+pub struct Summary<'a>(Vec<(Cow<'a, str>, Value)>);
 
 impl<'a> Summary<'a> {
     /// The sums of these; a shared volume counts as often as it comes.
-    pub(crate) fn of(resources: impl IntoIterator<Item = &'a Resource>) -> Self {
+    pub fn of(resources: impl IntoIterator<Item = &'a Resource>) -> Self {
         let always = ALWAYS.into_iter().map(|name| (name.into(), Value::Scalar(Scalar::ZERO)));
         let mut sums = Self(always.collect());
         resources.into_iter().for_each(|resource| sums.add(resource));
@@ -36,7 +36,8 @@ impl<'a> Summary<'a> {
     }
 
     /// The same, of resources that go away.
-    pub(crate) fn into_owned(self) -> Summary<'static> {
+    #[must_use]
+    pub fn into_owned(self) -> Summary<'static> {
         let owned = self.0.into_iter().map(|(name, sum)| (name.into_owned().into(), sum));
         Summary(owned.collect())
     }
@@ -55,13 +56,15 @@ impl Serialize for Summary<'_> {
 /// One amount.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
-pub(crate) enum Amount {
+pub enum Amount {
+    /// Of a scalar.
     Number(f64),
+    /// Of anything else.
     Text(String),
 }
 
 impl Amount {
-    pub(crate) fn of(value: &Value) -> Self {
+    fn of(value: &Value) -> Self {
         match value {
             Value::Scalar(scalar) => Self::Number(scalar.to_f64()),
             Value::Ranges(ranges) => Self::Text(ranges.to_string()),

@@ -1,0 +1,140 @@
+//! `mesos.v1.Task`. Next: `given.rs`.
+
+use resources::form::Format;
+use resources::id::{AgentId, ExecutorId, FrameworkId, TaskId};
+use resources::resource::Resource;
+use resources::role::Role;
+use resources::task::{TaskState, TaskStatus};
+
+use super::given::{GivenStatus, GivenTask};
+use super::{Listed, Shown, resource, write_labels, write_time};
+use crate::convert::status::seconds;
+use crate::mesos::v1;
+use crate::pen::{Field, Pen};
+
+/// A task on record.
+#[derive(Debug, Clone, Copy)]
+pub struct ShownTask<'a> {
+    /// Shown to users.
+    pub name: &'a str,
+    /// Its name.
+    pub task_id: &'a TaskId,
+    /// Whose it is.
+    pub framework_id: &'a FrameworkId,
+    /// Who runs it; none for a command.
+    pub executor_id: Option<&'a ExecutorId>,
+    /// Where it runs.
+    pub agent_id: &'a AgentId,
+    /// Where it stands.
+    pub state: TaskState,
+    /// What it uses.
+    pub resources: &'a [Resource],
+    /// The role that this is allocated to.
+    pub role: &'a Role,
+    /// The last thing that was said of it.
+    pub status: Option<&'a TaskStatus>,
+    /// `mesos.v1.TaskInfo` as it was given.
+    pub info: &'a [u8],
+}
+
+impl ShownTask<'_> {
+    /// The message, for who needs few of them.
+    #[must_use]
+    pub fn message(&self) -> v1::Task {
+        self.build()
+    }
+
+    /// Appends these. A few dozen at a time go fastest.
+    pub fn append_all(tasks: &[Self], listed: Listed<'_>, out: &mut Vec<u8>) {
+        Self::fetch(tasks);
+        listed.append(tasks, out);
+    }
+
+    /// Brings them into the processor's cache. The parts of a task lie far apart; who writes them
+    /// waits for each in its turn, while in a loop as short as these many are on their way at once.
+    pub(super) fn fetch(tasks: &[Self]) {
+        let ends = |bytes: &[u8]| bytes.first().unwrap_or(&0) ^ bytes.last().unwrap_or(&0);
+        for task in tasks {
+            let texts = [task.name, task.task_id.as_str(), task.agent_id.as_str()];
+            std::hint::black_box((texts.map(str::as_bytes).map(ends), ends(task.info)));
+        }
+        for status in tasks.iter().filter_map(|task| task.status) {
+            let ids = (status.task_id.as_str().len(), status.agent_id.is_some());
+            let rest = (status.message.is_some(), status.state, status.at, status.uuid);
+            std::hint::black_box((ids, rest, status.executor_id.is_some()));
+        }
+        for resource in tasks.iter().flat_map(|task| task.resources) {
+            let rest = (resource.reservations.len(), resource.shared, resource.disk.is_some());
+            std::hint::black_box((resource.name.len(), resource.value.kind(), rest));
+        }
+    }
+}
+
+impl Shown for ShownTask<'_> {
+    fn write(&self, pen: &mut impl Pen) {
+        pen.text((1, "name"), self.name);
+        pen.id((2, "task_id"), Some(self.task_id.as_str()));
+        pen.id((3, "framework_id"), Some(self.framework_id.as_str()));
+        pen.id((4, "executor_id"), self.executor_id.map(ExecutorId::as_str));
+        pen.id((5, "agent_id"), Some(self.agent_id.as_str()));
+        pen.enumerator((6, "state"), state(self.state));
+        pen.list((7, "resources"), self.resources, |resource, pen| {
+            resource::write(resource, Some(self.role), Format::Post, pen);
+        });
+        if let Some(status) = self.status {
+            pen.list((8, "statuses"), [status], Shown::write);
+            pen.enumerator((9, "status_update_state"), state(status.state));
+            if let Some(uuid) = &status.uuid {
+                pen.bytes((10, "status_update_uuid"), &uuid.0);
+            }
+        }
+        let given = GivenTask::of(self.info);
+        write_given_labels((11, "labels"), given.labels.as_ref(), pen);
+        pen.built((12, "discovery"), given.discovery.as_deref());
+        pen.built((13, "container"), given.container.as_deref());
+        pen.optional_text((14, "user"), given.user());
+        pen.built((15, "health_check"), given.health_check.as_deref());
+        pen.built((16, "kill_policy"), given.kill_policy.as_ref());
+        pen.built_map((17, "limits"), &given.limits);
+    }
+}
+
+impl Shown for TaskStatus {
+    fn write(&self, pen: &mut impl Pen) {
+        pen.id((1, "task_id"), Some(self.task_id.as_str()));
+        pen.enumerator((2, "state"), state(self.state));
+        if !self.data.is_empty() {
+            pen.bytes((3, "data"), self.data.as_bytes());
+        }
+        pen.optional_text((4, "message"), self.message.as_deref());
+        pen.id((5, "agent_id"), self.agent_id.as_ref().map(AgentId::as_str));
+        pen.double((6, "timestamp"), seconds(self.at));
+        pen.id((7, "executor_id"), self.executor_id.as_ref().map(ExecutorId::as_str));
+        if let Some(healthy) = self.healthy {
+            pen.flag((8, "healthy"), healthy);
+        }
+        pen.enumerator((9, "source"), (self.source.number(), self.source.as_str()));
+        if let Some(reason) = self.reason {
+            pen.enumerator((10, "reason"), (reason.number(), reason.as_str()));
+        }
+        if let Some(uuid) = &self.uuid {
+            pen.bytes((11, "uuid"), &uuid.0);
+        }
+        let given = GivenStatus::of(self);
+        write_given_labels((12, "labels"), given.labels.as_ref(), pen);
+        pen.built((13, "container_status"), given.container_status.as_deref());
+        write_time((14, "unreachable_time"), self.unreachable_at, pen);
+        pen.built((15, "check_status"), given.check_status.as_ref());
+        pen.built((16, "limitation"), given.limitation.as_ref());
+    }
+}
+
+const fn state(state: TaskState) -> (i32, &'static str) {
+    (state.number(), state.as_str())
+}
+
+fn write_given_labels(field: Field, given: Option<&v1::Labels>, pen: &mut impl Pen) {
+    if let Some(given) = given {
+        write_labels(field, given.labels.iter().map(|it| (&*it.key, it.value.as_deref())), pen);
+    }
+}
