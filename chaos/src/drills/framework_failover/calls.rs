@@ -66,9 +66,9 @@ impl Identity {
         self.call("ACCEPT", "accept", body)
     }
 
-    pub(in crate::drills) fn decline(&self, offer_ids: &[String]) -> Value {
+    pub(in crate::drills) fn decline(&self, offer_ids: &[String], refuse_seconds: f64) -> Value {
         let ids: Vec<Value> = offer_ids.iter().map(|id| json!({"value": id})).collect();
-        let body = json!({"offer_ids": ids, "filters": {"refuse_seconds": 3600.0}});
+        let body = json!({"offer_ids": ids, "filters": {"refuse_seconds": refuse_seconds}});
         self.call("DECLINE", "decline", body)
     }
 

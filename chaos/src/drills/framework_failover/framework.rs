@@ -276,7 +276,9 @@ impl Framework {
             unwanted.push(id.to_owned());
         }
         if !unwanted.is_empty() {
-            let call = self.identity.decline(&unwanted);
+            // A refusal also holds for what is left of a larger offer that was used since.
+            let seconds = if self.count(&Stage::Wanted) == 0 { 3600.0 } else { 0.0 };
+            let call = self.identity.decline(&unwanted, seconds);
             self.send(&call).await?;
         }
         Ok(prepared)
