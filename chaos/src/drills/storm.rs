@@ -137,6 +137,7 @@ async fn one(ground: &mut Ground, storm: &mut Storm, round: usize) -> anyhow::Re
     let mut settled = healed?;
     settled.healed_ms = calm_at.elapsed().as_millis();
     settled.calls = done.len();
+    settled.violations.append(&mut town.complaints.lock());
     settled.violations.extend(storm.books.judge(ground, round, done).await?);
     settled.violations.extend(lists::compare(ground).await?);
     settled.violations.extend(storm.memory.look(ground).await?);
