@@ -142,11 +142,21 @@ impl Object for Account {
             Call::Seen(found) => (found == self).then(|| self.clone()),
         }
     }
+
+    fn is_look(call: &Call) -> bool {
+        matches!(call, Call::Seen(_) | Call::Asked { told: Told::Refused, .. })
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
     use super::*;
+    use crate::linear::{Entry, Verdict, explain};
 
     fn account(plain: i64, volumes: &[(u8, i64)]) -> Account {
         Account { plain, volumes: volumes.iter().copied().collect() }
@@ -171,6 +181,32 @@ mod tests {
         ] {
             assert_eq!(held.moved(by), expected, "{by:?}");
         }
+    }
+
+    /// As in a storm: calls overlap, and with each fault four of them lose their answers.
+    #[test]
+    fn forty_calls_of_unknown_end_are_explained() {
+        let mut rng = StdRng::seed_from_u64(1);
+        let mut held = Account::default();
+        let entry = |at: u64| {
+            let (is_lost, milli) = (at % 200 < 4, rng.random_range(1..=16));
+            let by = if rng.random() { Move::Reserve(milli) } else { Move::Unreserve(milli) };
+            let asked = |told| Call::Asked { moves: vec![by], told };
+            let call = match held.moved(by) {
+                _ if is_lost => asked(Told::Unknown),
+                _ if rng.random() => Call::Seen(held.clone()),
+                Some(_) => asked(Told::Done),
+                None => asked(Told::Refused),
+            };
+            if let Some(after) = held.after(&call).filter(|_| !is_lost || rng.random()) {
+                held = after;
+            }
+            let begun = Duration::from_millis(at - rng.random_range(0..4));
+            let ended = Duration::from_millis(at + rng.random_range(0..4));
+            Entry { call, begun, ended: (!is_lost).then_some(ended) }
+        };
+        let entries: Vec<_> = (100..2_100).map(entry).collect();
+        assert_eq!(explain(&Account::default(), &entries), Verdict::Explained);
     }
 
     #[test]

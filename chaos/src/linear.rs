@@ -4,7 +4,8 @@
 //! are judged one by one, because a history is linearizable when that of each object is. Pure;
 //! knows no object. Next: `account.rs`.
 
-use std::collections::HashSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::time::Duration;
@@ -20,6 +21,9 @@ pub trait Object: Clone + Eq + Hash + Debug {
     /// The object after `call`; none when it cannot have been answered like this. A call whose
     /// answer is not known gives the object as it is if it took effect.
     fn after(&self, call: &Self::Call) -> Option<Self>;
+
+    /// Whether a call leaves every object as it is, as reads and refusals do.
+    fn is_look(call: &Self::Call) -> bool;
 }
 
 /// One call, with times since any common beginning.
@@ -44,15 +48,13 @@ pub enum Verdict {
     Undecided,
 }
 
-/// Calls that an attempt has put in their order.
+/// Answered calls that an attempt has put in their order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct Placed {
     /// All answered calls before this one.
     first: usize,
     /// Answered calls after it.
     beyond: Vec<usize>,
-    /// Calls without an answer.
-    open: Vec<usize>,
 }
 
 impl Placed {
@@ -71,59 +73,101 @@ impl Placed {
         placed
     }
 
-    fn with_open(&self, open: usize) -> Self {
-        let mut placed = self.clone();
-        placed.open.push(open);
-        placed.open.sort_unstable();
-        placed
-    }
-
     fn count(&self) -> usize {
         self.first + self.beyond.len()
     }
 }
 
+/// An order of some of the calls.
+#[derive(Clone)]
+struct Attempt<O> {
+    placed: Placed,
+    /// Calls without an answer that it takes to have happened.
+    open: Vec<usize>,
+    /// How unlikely that is, counted in answered calls.
+    doubt: usize,
+    object: O,
+}
+
+/// The calls on an object.
+struct History<'a, C> {
+    /// By their beginning, each with its end.
+    answered: Vec<(&'a Entry<C>, Duration)>,
+    /// Each with the number of answered ones that began before it.
+    open: Vec<(&'a Entry<C>, usize)>,
+}
+
+impl<'a, C> History<'a, C> {
+    fn of(entries: &'a [Entry<C>]) -> Self {
+        let mut answered: Vec<_> =
+            entries.iter().filter_map(|entry| Some((entry, entry.ended?))).collect();
+        answered.sort_by_key(|(entry, _)| entry.begun);
+        let before = |begun| answered.partition_point(|(entry, _)| entry.begun < begun);
+        let open = entries.iter().filter(|entry| entry.ended.is_none());
+        Self { open: open.map(|entry| (entry, before(entry.begun))).collect(), answered }
+    }
+
+    /// The attempt with one more call, in every way that is worth trying.
+    fn further<O: Object<Call = C>>(&self, attempt: &Attempt<O>) -> Vec<Attempt<O>> {
+        let Attempt { placed, open, doubt, object } = attempt;
+        let (next, latest) = next(&self.answered, placed);
+        let with = |place: &usize| {
+            let object = object.after(&self.answered[*place].0.call)?;
+            Some(Attempt { placed: placed.with(*place), open: open.clone(), doubt: *doubt, object })
+        };
+        // A look that fits now is in nobody's way, so that nothing is gained by putting it off.
+        let mut looks = next.iter().filter(|place| O::is_look(&self.answered[**place].0.call));
+        if let Some(further) = looks.find_map(with) {
+            return vec![further];
+        }
+        let mut further: Vec<_> = next.iter().rev().filter_map(with).collect();
+        for (place, (entry, before)) in self.open.iter().enumerate() {
+            if entry.begun <= latest
+                && !open.contains(&place)
+                && let Some(object) = object.after(&entry.call)
+            {
+                // Such a call mostly takes effect soon, or never.
+                let age = placed.count().saturating_sub(*before);
+                let (open, doubt) = ([open, &[place][..]].concat(), doubt + 1 + age);
+                further.push(Attempt { placed: placed.clone(), open, doubt, object });
+            }
+        }
+        further
+    }
+}
+
 /// Looks for an order that explains all `entries` on an object that was `initial` before them.
 pub fn explain<O: Object>(initial: &O, entries: &[Entry<O::Call>]) -> Verdict {
-    let mut answered: Vec<(&Entry<O::Call>, Duration)> =
-        entries.iter().filter_map(|entry| Some((entry, entry.ended?))).collect();
-    answered.sort_by_key(|(entry, _)| entry.begun);
-    let open: Vec<&Entry<O::Call>> = entries.iter().filter(|entry| entry.ended.is_none()).collect();
-
-    let mut tried = HashSet::new();
-    let mut waiting = vec![(Placed::default(), initial.clone())];
-    let mut best = (Placed::default(), initial.clone());
-    while let Some((placed, object)) = waiting.pop() {
-        if placed.first == answered.len() {
+    let history = History::of(entries);
+    let mut best =
+        Attempt { placed: Placed::default(), open: Vec::new(), doubt: 0, object: initial.clone() };
+    // Who has least before it and least doubt goes on; of equals the newest.
+    let mut waiting = BTreeMap::from([((0, Reverse(0)), best.clone())]);
+    let mut tried: HashMap<(Placed, O), Vec<Vec<usize>>> = HashMap::new();
+    let mut made = 0;
+    while let Some((_, attempt)) = waiting.pop_first() {
+        if attempt.placed.count() == history.answered.len() {
             return Verdict::Explained;
         }
-        if placed.count() > best.0.count() {
-            best = (placed.clone(), object.clone());
-        }
-        if !tried.insert((placed.clone(), object.clone())) {
+        // Who came here with only some of these open calls could do all that this one can.
+        let others = tried.entry((attempt.placed.clone(), attempt.object.clone())).or_default();
+        if others.iter().any(|other| other.iter().all(|place| attempt.open.contains(place))) {
             continue;
         }
-        if tried.len() > TRIED_MAX {
+        others.push(attempt.open.clone());
+        for further in history.further(&attempt) {
+            made += 1;
+            let left = history.answered.len() - further.placed.count();
+            waiting.insert((left + further.doubt, Reverse(made)), further);
+        }
+        if made > TRIED_MAX {
             return Verdict::Undecided;
         }
-        let (next, latest) = next(&answered, &placed);
-        // The last one is tried first: one that nobody knows of only when nothing else helps.
-        for (place, entry) in open.iter().enumerate() {
-            if entry.begun <= latest
-                && !placed.open.contains(&place)
-                && let Some(after) = object.after(&entry.call)
-                && after != object
-            {
-                waiting.push((placed.with_open(place), after));
-            }
-        }
-        for place in next.into_iter().rev() {
-            if let Some(after) = object.after(&answered[place].0.call) {
-                waiting.push((placed.with(place), after));
-            }
+        if attempt.placed.count() > best.placed.count() {
+            best = attempt;
         }
     }
-    let (placed, object) = best;
+    let (Attempt { placed, object, .. }, History { answered, .. }) = (best, history);
     let (next, _) = next(&answered, &placed);
     let next: Vec<&O::Call> = next.into_iter().map(|place| &answered[place].0.call).collect();
     Verdict::Impossible(format!(
@@ -173,6 +217,10 @@ mod tests {
                 Call::Write(value) => Some(Self(*value)),
                 Call::Read(value) => (*value == self.0).then(|| self.clone()),
             }
+        }
+
+        fn is_look(call: &Call) -> bool {
+            matches!(call, Call::Read(_))
         }
     }
 

@@ -155,18 +155,17 @@ impl Books {
         let mut undecided = 0;
         for (label, search) in searches {
             let (verdict, calls) = search.await.context("a search panicked")?;
-            match verdict {
-                Verdict::Explained => {}
-                Verdict::Undecided => undecided += 1,
-                Verdict::Impossible(text) => {
-                    let path = ground.cluster.dir().join(format!("calls-{label}.txt"));
-                    fs::write(&path, listing(&calls))?;
-                    impossible.push(format!("{label}: {text}; all calls: {}", path.display()));
-                }
+            if verdict == Verdict::Explained {
+                continue;
             }
-        }
-        if undecided > 0 {
-            tracing::warn!("{undecided} accounts with too many calls of unknown end to judge");
+            let path = ground.cluster.dir().join(format!("calls-{label}.txt"));
+            fs::write(&path, listing(&calls))?;
+            if let Verdict::Impossible(text) = verdict {
+                impossible.push(format!("{label}: {text}; all calls: {}", path.display()));
+            } else {
+                tracing::warn!("no order was found, and not all were tried: {}", path.display());
+                undecided += 1;
+            }
         }
         let is_judged = usize::from(undecided == 0);
         ground.record.checked(Invariant::Linearizable, count * is_judged, &impossible);
