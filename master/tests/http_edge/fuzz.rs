@@ -5,6 +5,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use proto::mesos::v1::{master, scheduler};
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::calls::leased;
@@ -13,10 +14,13 @@ use crate::support::{Agent, Cluster, client, get};
 const CASES: u32 = 1_500;
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/x-protobuf";
+const FORM: &str = "application/x-www-form-urlencoded";
+const FORMS: [&str; 4] = ["/reserve", "/unreserve", "/create-volumes", "/destroy-volumes"];
 
 /// A request to be sent.
 #[derive(Debug, Clone)]
 struct Ask {
+    method: Method,
     path: String,
     headers: Vec<(&'static str, Vec<u8>)>,
     body: Vec<u8>,
@@ -192,9 +196,44 @@ fn headers() -> impl Strategy<Value = Vec<(&'static str, Vec<u8>)>> {
     vec((proptest::sample::select(names.to_vec()), text), 0..3)
 }
 
+/// The endpoints beside those of calls, but for those that change the masters or who may ask.
+fn paths() -> Vec<&'static str> {
+    "/teardown /quota /quota/r /weights /maintenance/schedule /maintenance/status /machine/up
+     /files/read /files/browse /files/download /logging/toggle /slaves /tasks /frameworks /state
+     /state-summary /roles /metrics/snapshot /api/v1/transaction /api/v1/purges /api/v1/agents
+     /api/v1/reservations /api/v1/volumes /api/v1/operations /api/v1/audit /api/v1/overview"
+        .split_whitespace()
+        .collect()
+}
+
+/// A form with the resources of a call that was right.
+fn form(agent_id: &str) -> impl Strategy<Value = Vec<u8>> + use<> {
+    let lists = operator_calls(agent_id).into_iter().filter_map(|call| {
+        let member = &call[call["type"].as_str()?.to_lowercase()];
+        member.get("resources").or(member.get("volumes")).cloned()
+    });
+    let agent_id = agent_id.to_owned();
+    let rest = prop_oneof![3 => Just(String::new()), 1 => "&[ -~]{0,30}"];
+    damaged((changed(lists.collect()), rest).prop_map(move |(list, rest)| {
+        let list = list.to_string().replace('"', "%22");
+        format!("slaveId={agent_id}&resources={list}&volumes={list}{rest}").into_bytes()
+    }))
+}
+
+/// What lists and files are asked with.
+fn parameters() -> impl Strategy<Value = String> {
+    let parameter = concat!(
+        "(limit|offset|after|order|label|level|duration|task_id|role|agent_id|principal|state|path",
+        "|length|timeout|consistency|jsonp|slave_id)=",
+        "([-0-9.]{1,21}|[a-c!=,()*/.]{0,8}|%[0-9a-g]{2}|1844674407370955161[56]|/master/log|1secs)",
+    );
+    vec(parameter, 0..3).prop_map(|parameters| parameters.join("&"))
+}
+
 fn asks(agent_id: &str) -> impl Strategy<Value = Ask> + use<> {
     let typed = |kind: &'static str| vec![("content-type", kind.as_bytes().to_vec())];
     let ask = move |path: &str, kind: &'static str, body: Vec<u8>| Ask {
+        method: Method::POST,
         path: path.to_owned(),
         headers: typed(kind),
         body,
@@ -217,36 +256,24 @@ fn asks(agent_id: &str) -> impl Strategy<Value = Ask> + use<> {
     let scheduler = damaged(changed(scheduler_calls()).prop_map(text));
     let scheduler_binary =
         damaged(changed(scheduler_calls()).prop_map(|it| binary::<scheduler::Call>(&it)));
-    let endpoints = proptest::sample::select(vec![
-        "/reserve",
-        "/unreserve",
-        "/create-volumes",
-        "/destroy-volumes",
-        "/teardown",
-        "/quota",
-        "/weights",
-        "/maintenance/schedule",
-        "/machine/up",
-        "/api/v1/transaction",
-        "/api/v1/purges",
-        "/files/read",
-        "/logging/toggle",
-        "/slaves",
-        "/tasks",
-    ]);
-    let form = (strange(), "[ -~]{0,30}").prop_map(|(value, rest)| {
-        format!("slaveId=S0&resources={value}&volumes=%5B{value}%5D&{rest}").into_bytes()
-    });
-    let other = (endpoints, prop_oneof![form, damaged(strange().prop_map(text))]);
+    let other = (
+        proptest::sample::select(paths()),
+        prop_oneof![form(agent_id), damaged(strange().prop_map(text))],
+    );
     let bodies = prop_oneof![
         4 => json_call.prop_map(move |body| ask("/api/v1", JSON, body)),
         3 => binary_call.prop_map(move |body| ask("/api/v1", PROTOBUF, body)),
         2 => scheduler.prop_map(move |body| ask("/api/v1/scheduler", JSON, body)),
         2 => scheduler_binary.prop_map(move |body| ask("/api/v1/scheduler", PROTOBUF, body)),
         2 => other.prop_map(move |(path, body)| ask(path, JSON, body)),
+        3 => (proptest::sample::select(&FORMS[..]), form(agent_id))
+            .prop_map(move |(path, body)| ask(path, FORM, body)),
     ];
-    (bodies, query, headers()).prop_map(|(mut ask, query, headers)| {
-        ask.path.push_str(query);
+    let posts = (bodies, query).prop_map(|(ask, query)| Ask { path: ask.path + query, ..ask });
+    let gets = (proptest::sample::select(paths()), parameters()).prop_map(move |(path, query)| {
+        Ask { method: Method::GET, ..ask(&format!("{path}?{query}"), JSON, Vec::new()) }
+    });
+    (prop_oneof![5 => posts, 1 => gets], headers()).prop_map(|(mut ask, headers)| {
         ask.headers.extend(headers);
         ask
     })
@@ -263,7 +290,8 @@ async fn whatever_is_sent_is_answered() {
     let (address, agent_id) = (leader.clone(), agent.id.clone());
     let tried = tokio::task::spawn_blocking(move || {
         TestRunner::new(config).run(&asks(agent_id.as_str()), |ask| {
-            let mut request = http.post(format!("http://{address}{}", ask.path)).body(ask.body);
+            let mut request =
+                http.request(ask.method, format!("http://{address}{}", ask.path)).body(ask.body);
             for (name, value) in ask.headers {
                 request = request.header(name, value);
             }
