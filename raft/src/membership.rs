@@ -169,6 +169,7 @@ impl<M: Machine> Node<M> {
             return Ok(picture.index());
         }
         picture.expect_member(old)?;
+        picture.expect_no_voter(new)?;
         self.step_aside_for(old).await?;
         self.add(new, address).await?;
         let picture = self

@@ -67,6 +67,7 @@ impl<M: Machine> Node<M> {
             MemberChange::Replace { old, new, .. } if picture.is_replaced(*old, *new) => Ok(()),
             MemberChange::Replace { old, new, peer } => {
                 picture.expect_member(*old)?;
+                picture.expect_no_voter(*new)?;
                 let is_met = self.newcomer(&picture, *new, peer).await?.is_some();
                 let check = |picture: &Picture| {
                     let mut picture = picture.clone();

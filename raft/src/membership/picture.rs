@@ -113,6 +113,17 @@ impl Picture {
         !self.has(old.0) && self.has(new.0) && self.role(new.0) == Role::Voter
     }
 
+    /// One that votes already takes nobody's place: there would be a voter less.
+    pub(super) fn expect_no_voter(&self, id: MasterId) -> Result<(), MembershipError> {
+        // In the middle of a replacement it stands in one of two sets.
+        let sets = self.membership.membership().get_joint_config();
+        if sets.iter().all(|voters| voters.contains(&id.0)) {
+            let reason = format!("master {id} votes already, and can take nobody's place");
+            return Err(MembershipError::Impossible { reason });
+        }
+        Ok(())
+    }
+
     pub(super) fn expect_role(&self, id: MasterId) -> Result<Role, MembershipError> {
         self.expect_member(id).map(|_| self.role(id.0))
     }

@@ -266,6 +266,8 @@ async fn wiped_member_is_replaced_under_a_new_id() {
     cluster.wipe(wiped);
     assert!(cluster.try_start_node(wiped).await.is_err());
     cluster.join_node(4).await;
+    let by_voter = node.replace(MasterId(wiped), MasterId(id), cluster.address(id)).await;
+    assert!(by_voter.unwrap_err().to_string().contains("votes already"));
     let address = cluster.address(4).to_owned();
     node.replace(MasterId(wiped), MasterId(4), &address).await.unwrap();
     node.propose(put(2, 2)).await.unwrap();
