@@ -341,7 +341,7 @@ impl Core {
         let sessions = &self.sessions;
         actions.extend(self.liveness.tick(state, |id| sessions.is_live(id), now));
         actions.extend(self.sweeper.tick(state, now, self.wall(now)));
-        actions.extend(self.reclaimer.tick(state, now));
+        actions.extend(self.reclaimer.tick(state, &self.sessions, now));
         actions.extend(self.frameworks.beat(now));
         actions.extend(self.frameworks.tick(state, now));
         let expired = self.offers.expired(now);

@@ -14,6 +14,7 @@ use std::time::Duration;
 use resources::time::Timestamp;
 
 use super::event::{Action, Origin, Proposal};
+use super::sessions::Sessions;
 use crate::state::command::Standing;
 use crate::state::{Agent, State};
 
@@ -36,14 +37,19 @@ impl Reclaimer {
     }
 
     /// Time has passed.
-    pub(super) fn tick(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
+    pub(super) fn tick(
+        &mut self,
+        state: &State,
+        sessions: &Sessions,
+        now: Timestamp,
+    ) -> Vec<Action> {
         if self.next.is_some_and(|next| now < next) {
             return Vec::new();
         }
         self.next = Some(now + INTERVAL);
         let (mut proposals, mut steps) = (Vec::new(), 0);
         for agent in state.agents() {
-            proposals.extend(trash(agent, now).take(STEPS_MAX));
+            proposals.extend(trash(agent, sessions, now).take(STEPS_MAX));
             if let due @ 1.. = agent.steps_due(now) {
                 proposals.push(Proposal::Reclaim { agent_id: agent.id.clone() });
                 steps += due;
@@ -57,10 +63,17 @@ impl Reclaimer {
     }
 }
 
-/// An agent that is away keeps its trash until it is back.
-fn trash(agent: &Agent, now: Timestamp) -> impl Iterator<Item = Proposal> {
-    let is_there = agent.is_counted() && agent.status.standing() == Standing::InStep;
-    let due = agent.trash().filter(move |(_, until)| is_there && *until <= now);
+/// An agent that is away keeps its trash until it is back. A volume that is unavailable stays in
+/// it: its data may be elsewhere, and only an operator gives that up.
+fn trash(agent: &Agent, sessions: &Sessions, now: Timestamp) -> impl Iterator<Item = Proposal> {
+    let is_there = || {
+        agent.is_counted()
+            && agent.status.standing() == Standing::InStep
+            && sessions.is_live(&agent.id)
+    };
+    let due = agent
+        .trash()
+        .filter(move |(volume, until)| *until <= now && is_there() && agent.is_available(volume));
     due.map(|(volume, until)| Proposal::EmptyTrash {
         agent_id: agent.id.clone(),
         volume: volume.clone(),

@@ -111,6 +111,12 @@ impl Agent {
         self.trash().filter_map(|((role, id), _)| self.total.find_volume(role, id))
     }
 
+    /// Whether the agent has not said that the directory of a volume is missing or another one.
+    #[must_use]
+    pub fn is_available(&self, volume: &VolumeName) -> bool {
+        !self.unavailable.iter().filter_map(name_of).any(|name| name == *volume)
+    }
+
     /// Whether none of these volumes has such a safeguard.
     pub(super) fn have_no(&self, guard: Guard, volumes: &[Resource]) -> Result<(), Rejection> {
         let has_it = |volume: &&Resource| {

@@ -324,7 +324,7 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
         applied_seq: Seq(line.number("applied", 0)),
         resources_digest: holds.digest(),
         settled: settled(line.named.get("settled").unwrap_or(&"")),
-        unavailable: Vec::new(),
+        unavailable: line.named.get("unavailable").map(|text| list(text)).unwrap_or_default(),
         tasks: schedulers::task_reports(line.text("tasks")),
         executors: schedulers::executor_names(line.text("executors")),
     }
