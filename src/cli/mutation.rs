@@ -183,6 +183,11 @@ pub(super) fn show_dry_run(answer: &Value, output: Output) -> Result<(), Failure
         for change in answer["changes"].as_array().into_iter().flatten() {
             print(&shown_change(change)?)?;
         }
+        for (sign, lines) in [('-', &answer["before"]), ('+', &answer["after"])] {
+            for line in lines.as_array().into_iter().flatten().filter_map(Value::as_str) {
+                print(&format!("{sign} {line}\n"))?;
+            }
+        }
     }
     let failing = answer["failing"].as_array().map_or(&[][..], Vec::as_slice);
     let Some(first) = failing.first() else {

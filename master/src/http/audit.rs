@@ -20,6 +20,7 @@ use crate::dump;
 use crate::state::Response as Outcome;
 use crate::state::command::{Command, CommandKind, EdgeOutcome, EdgeRequest};
 use crate::state::operations::name;
+use crate::state::rules::Amendment;
 use crate::state::tenure::Reclaimed;
 
 /// Entries of an answer when the client does not say.
@@ -160,6 +161,9 @@ fn of(recorded: &Applied) -> Vec<Entry> {
                     outcome: "begun",
                     ..entry()
                 }]
+            }
+            (_, Outcome::Amended(Amendment { before, after })) => {
+                vec![Entry { before: before.clone(), after: after.clone(), ..entry() }]
             }
             (CommandKind::EmptyTrash { .. }, Outcome::Accepted { .. }) => vec![entry()],
             (kind, _) => kind.is_request().then(entry).into_iter().collect(),

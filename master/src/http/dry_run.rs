@@ -13,10 +13,11 @@ use super::error::{Failure, Refused, Report};
 use super::incoming::Incoming;
 use super::{App, administer, read, shapes};
 use crate::auth::Viewer;
-use crate::leader::{ReadFailure, Request};
+use crate::leader::{Consistency, ReadFailure, Request};
 use crate::state::State;
 use crate::state::command::CommandKind;
 use crate::state::dry_run::{AgentChange, FailedCheck};
+use crate::state::rules::{Amendment, Rule};
 
 /// The body of the answer. Exactly one of its lists is empty, or both when nothing would change.
 #[derive(Serialize)]
@@ -44,6 +45,15 @@ struct CommandAnswer {
     answer: Answer,
     /// Tasks that would end.
     tasks: usize,
+}
+
+/// What a rule would change.
+#[derive(Serialize)]
+struct RuleAnswer {
+    #[serde(flatten)]
+    answer: Answer,
+    #[serde(flatten)]
+    amendment: Amendment,
 }
 
 /// A check that fails, as the error that the real call could get.
@@ -76,7 +86,28 @@ pub(super) async fn answer(
             .map(|failed| Failing::of(failed, request, &viewer))
             .collect(),
     };
-    read::json(incoming, &answer)
+    match request {
+        Request::Rule(ruling) if sees(&viewer, &ruling.rule) => {
+            // The trial has passed a barrier.
+            let view = app.view(incoming, Consistency::Stale).await?;
+            let amendment = view.state.dry_run_amendment(&ruling.rule);
+            read::json(incoming, &RuleAnswer { answer, amendment })
+        }
+        Request::Rule(_) | Request::Operate(_) | Request::Transact(_) => {
+            read::json(incoming, &answer)
+        }
+    }
+}
+
+/// Whether somebody may read what a rule would replace.
+fn sees(viewer: &Viewer<'_>, rule: &Rule) -> bool {
+    match rule {
+        Rule::Quota(update) => update.configs.iter().all(|it| viewer.sees_quota(it.role.as_str())),
+        Rule::Weights(update) => update.weights.keys().all(|role| viewer.sees_role(role.as_str())),
+        Rule::Guard(update) => viewer.sees_role(update.role.as_str()),
+        Rule::Maintenance(_) => viewer.sees_maintenance(),
+        Rule::Acls(_) => viewer.sees_flags(),
+    }
 }
 
 /// What would come of a call that changes no resources.

@@ -116,6 +116,7 @@ impl Core {
             }
             Response::Done
             | Response::Ruled
+            | Response::Amended(_)
             | Response::Reclaimed(_)
             | Response::Purging { .. }
             | Response::Changing { .. }

@@ -181,7 +181,7 @@ impl Core {
                 let accepted = TransactionAccepted { transaction_id, operation_ids, versions };
                 Ok(Granted::Transaction(accepted))
             }
-            Response::Ruled => Ok(Granted::Rule),
+            Response::Ruled | Response::Amended(_) => Ok(Granted::Rule),
             Response::Changing { change_id } => Ok(Granted::Change(change_id)),
             Response::Purging { purge_id } => Ok(Granted::Purge(purge_id)),
             Response::Rejected(rejection) => Err(Refusal::Rejected(rejection)),

@@ -318,6 +318,7 @@ pub(super) fn answer(ask_id: AskId, response: &Response) -> Action {
         Response::Rejected(rejection) => Err(SchedulerRefusal::Invalid(rejection.to_string())),
         Response::Done
         | Response::Ruled
+        | Response::Amended(_)
         | Response::Reclaimed(_)
         | Response::Purging { .. }
         | Response::Changing { .. }

@@ -91,6 +91,7 @@ impl Core {
             Response::Rejected(_)
             | Response::Done
             | Response::Ruled
+            | Response::Amended(_)
             | Response::Reclaimed(_)
             | Response::Purging { .. }
             | Response::Changing { .. }

@@ -13,6 +13,7 @@ use super::checks::check_form;
 use super::command::{Command, CommandKind, Response, SourceAddr};
 use super::operations::Stamp;
 use super::rejection::Rejection;
+use super::rules::{Amendment, Rule};
 use super::transactions::{Draft, check_size, member, place};
 use super::usage::part;
 use super::{Moment, State};
@@ -92,6 +93,14 @@ impl Asked<'_> {
 }
 
 impl State {
+    /// What a rule would change; nothing when it would be refused.
+    #[must_use]
+    pub fn dry_run_amendment(&self, rule: &Rule) -> Amendment {
+        let outcome = self.clone().set_rule(self.trial(None).now, rule);
+        let Ok((Response::Amended(amendment), _)) = outcome else { return Amendment::default() };
+        amendment
+    }
+
     /// The early check of a request; `apply` repeats it.
     ///
     /// # Errors

@@ -225,6 +225,8 @@ impl KeyTable {
             | Response::Purging { .. }
             | Response::Changing { .. }
             | Response::Done => true,
+            // A repeat changes nothing.
+            Response::Amended(_) => return self.keep(now, name, digest, &Response::Ruled),
             Response::Rejected(rejection) => rejection.is_kept_under_key(),
             Response::Registered { .. }
             | Response::Subscribed { .. }

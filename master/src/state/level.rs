@@ -13,3 +13,5 @@ pub const OWNERS: u32 = 4;
 pub const TENURE: u32 = 5;
 /// Changes of members as operations.
 pub const MEMBERS: u32 = 6;
+/// What rules replace and what refused requests were about, in the trail; events of safeguards.
+pub const PARTICULARS: u32 = 7;

@@ -98,7 +98,7 @@ use self::tenure::purges::{Purge, PurgeId};
 pub use self::transactions::{TransactionId, TransactionRecord, TransactionState};
 
 /// The highest feature level that this program knows.
-pub const LEVEL: u32 = level::MEMBERS;
+pub const LEVEL: u32 = level::PARTICULARS;
 
 /// When and where in the log something happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

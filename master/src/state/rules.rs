@@ -2,6 +2,7 @@
 //! access control lists, owner guards. Each is one command, checked early and again in `apply`.
 //! Must not know how offers follow. Next: `quota.rs`, `weights.rs`, `maintenance.rs`, `acls.rs`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -67,6 +68,15 @@ impl fmt::Display for Rule {
     }
 }
 
+/// What a rule has changed, in words. The digest covers them: they change with a level alone.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amendment {
+    /// What held, and holds no more.
+    pub before: Vec<String>,
+    /// What holds in its place.
+    pub after: Vec<String>,
+}
+
 impl State {
     /// The early check of a rule; `apply` repeats it.
     ///
@@ -87,6 +97,7 @@ impl State {
         rule: &Rule,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         self.check_rule(rule)?;
+        let old = self.in_force(rule);
         let effects = match rule {
             Rule::Quota(update) => self.set_quota(update),
             Rule::Weights(update) => self.set_weights(update),
@@ -94,6 +105,38 @@ impl State {
             Rule::Acls(update) => self.set_acls(update),
             Rule::Guard(update) => self.set_guard(update),
         };
-        Ok((Response::Ruled, effects))
+        if self.level() < level::PARTICULARS {
+            return Ok((Response::Ruled, effects));
+        }
+        let new = self.in_force(rule);
+        let before = old.difference(&new).cloned().collect();
+        let after = new.difference(&old).cloned().collect();
+        Ok((Response::Amended(Amendment { before, after }), effects))
+    }
+
+    /// What holds of the things that a rule is about, a line for each.
+    fn in_force(&self, rule: &Rule) -> BTreeSet<String> {
+        match rule {
+            Rule::Quota(update) => {
+                let line = |role| Some(format!("quota of {role}: {}", self.quota(role)?));
+                update.configs.iter().map(|config| &config.role).filter_map(line).collect()
+            }
+            Rule::Weights(update) => {
+                let line = |role| Some(format!("weight of {role}: {}", self.weight(role)?));
+                update.weights.keys().filter_map(line).collect()
+            }
+            Rule::Maintenance(_) => {
+                let scheduled = self.maintenance().machines().map(|(machine, time)| {
+                    let length = time.duration_ns.map(|ns| format!(" for {ns} ns"));
+                    format!("{machine} from {} ns{}", time.start_ns, length.unwrap_or_default())
+                });
+                let down = self.maintenance().down.iter().map(|machine| format!("{machine} down"));
+                scheduled.chain(down).collect()
+            }
+            Rule::Acls(_) => self.acls().map(ToString::to_string).into_iter().collect(),
+            Rule::Guard(_) => {
+                self.guarded_roles().iter().map(|role| format!("{role} guarded")).collect()
+            }
+        }
     }
 }

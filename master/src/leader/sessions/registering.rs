@@ -131,6 +131,7 @@ impl Sessions {
             Response::Rejected(rejection) => self.refuse(id, rejection.to_string(), Turn::LATER),
             Response::Done
             | Response::Ruled
+            | Response::Amended(_)
             | Response::Reclaimed(_)
             | Response::Purging { .. }
             | Response::Changing { .. }

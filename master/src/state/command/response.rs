@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::members::ChangeId;
 use super::super::rejection::{Rejection, list};
+use super::super::rules::Amendment;
 use super::super::tenure::Reclaimed;
 use super::super::tenure::purges::PurgeId;
 use super::super::transactions::TransactionId;
@@ -59,6 +60,8 @@ pub enum Response {
     },
     /// The rule holds from now on.
     Ruled,
+    /// The same, with what it has changed, for the trail.
+    Amended(Amendment),
     /// The purge has begun.
     Purging {
         /// Its number.
@@ -98,6 +101,9 @@ impl fmt::Display for Response {
             }
             Self::Reclaimed(orders) => write!(f, "reclaimed by {} orders", orders.len()),
             Self::Ruled => f.write_str("ruled"),
+            Self::Amended(Amendment { before, after }) => {
+                write!(f, "ruled {after:?} for {before:?}")
+            }
             Self::Changing { change_id } => write!(f, "changing as {change_id}"),
             Self::Purging { purge_id } => write!(f, "purging as {purge_id}"),
             Self::Rejected(rejection) => write!(f, "rejected: {rejection}"),
