@@ -12,6 +12,7 @@ use resources::role::Role;
 
 use crate::state::command::{Change, Effect};
 use crate::state::operations::OperationState;
+use crate::state::safeguards::Safeguarded;
 use crate::state::tenure::leases::Warning;
 use crate::state::{Agent, Framework, State, Task};
 
@@ -44,6 +45,8 @@ pub enum Event {
     QuotaUpdated(Role, Option<Box<Quota>>),
     /// A reservation is given back soon, unless it is renewed.
     Expiring(Box<Warning>),
+    /// Volumes are protected, thrown away, or no longer so.
+    Safeguarded(Box<Safeguarded>),
 }
 
 /// What became of an operation's resources.
@@ -64,7 +67,11 @@ impl Event {
             | Self::FrameworkAdded(_)
             | Self::FrameworkUpdated(_)
             | Self::FrameworkRemoved(_) => 16,
-            Self::TaskAdded(..) | Self::TaskUpdated(..) | Self::Lost(..) | Self::Expiring(_) => 4,
+            Self::TaskAdded(..)
+            | Self::TaskUpdated(..)
+            | Self::Lost(..)
+            | Self::Expiring(_)
+            | Self::Safeguarded(_) => 4,
             Self::AgentRemoved(_)
             | Self::OperationUpdated(..)
             | Self::Converted(..)
@@ -151,6 +158,7 @@ fn changed(state: &State, change: &Change, events: &mut Vec<Event>) {
             let outline = state.last_framework(id).map(|framework| Arc::new(framework.outline()));
             events.extend(outline.map(Event::FrameworkRemoved));
         }
+        Change::Safeguarded(what) => events.push(Event::Safeguarded(what.clone())),
         Change::LeaseExpiring(warning) => events.push(Event::Expiring(warning.clone())),
         Change::QuotaUpdated(roles) | Change::QuotaSet(roles) => {
             let quotas = roles.iter().map(|role| (role.clone(), state.quota(role).cloned()));

@@ -8,6 +8,7 @@ pub(crate) mod operations;
 pub(crate) mod tasks;
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use proto::convert;
 use proto::mesos::v1::master::Response;
@@ -189,6 +190,10 @@ fn to_wire(resources: &Resources, format: Format) -> Vec<v1::Resource> {
 
 pub(crate) fn time(at: Timestamp) -> TimeInfo {
     TimeInfo { nanoseconds: i64::try_from(at.as_nanos()).unwrap_or(i64::MAX) }
+}
+
+pub(crate) fn duration(length: Duration) -> v1::DurationInfo {
+    v1::DurationInfo { nanoseconds: i64::try_from(length.as_nanos()).unwrap_or(i64::MAX) }
 }
 
 #[cfg(test)]

@@ -127,6 +127,7 @@ impl Core {
             | Change::TaskAdded(..)
             | Change::AclsReplaced
             | Change::LeaseExpiring(_)
+            | Change::Safeguarded(_)
             | Change::PurgeStarted(..)
             | Change::PurgeLeft(..)
             | Change::PurgeCancelled(_)

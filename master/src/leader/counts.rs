@@ -140,6 +140,7 @@ impl Counts {
             | Change::AclsReplaced
             | Change::GuardUpdated(_)
             | Change::LeaseExpiring(_)
+            | Change::Safeguarded(_)
             | Change::PurgeStarted(..)
             | Change::PurgeLeft(..)
             | Change::PurgeCancelled(_)

@@ -156,6 +156,7 @@ pub(super) fn noted(applied: AppliedBatch<Replica>, term: Option<Term>) -> Event
             | Change::AgentShutDown(_)
             | Change::AclsReplaced
             | Change::LeaseExpiring(_)
+            | Change::Safeguarded(_)
             | Change::PurgeStarted(..)
             | Change::PurgeLeft(..)
             | Change::PurgeCancelled(_)

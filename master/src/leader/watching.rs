@@ -91,6 +91,7 @@ fn operation(state: &State, event: &Event) -> Option<Arc<OperationRecord>> {
         | Event::FrameworkRemoved(_)
         | Event::Lost(..)
         | Event::Expiring(_)
+        | Event::Safeguarded(_)
         | Event::QuotaUpdated(..) => None,
     }
 }

@@ -15,6 +15,7 @@ use resources::role::Role;
 use super::notice::Notice;
 use super::operations::{OperationRecord, OperationState, describe};
 use super::presence::Presence;
+use super::safeguards::Safeguarded;
 use super::tasks::Task;
 use super::tenure::leases::Warning;
 use super::tenure::purges::{PurgeId, Scope};
@@ -133,6 +134,8 @@ pub enum Change {
     AclsReplaced,
     /// Owners in a role are guarded from now on, or no longer.
     GuardUpdated(Role),
+    /// Volumes are protected, thrown away, or no longer so.
+    Safeguarded(Box<Safeguarded>),
     /// A reservation is given back soon, unless it is renewed.
     LeaseExpiring(Box<Warning>),
     /// A purge has begun.
@@ -187,6 +190,7 @@ impl fmt::Display for Change {
             Self::WeightsUpdated(roles) => write!(f, "weight of {} updated", names(roles)),
             Self::AclsReplaced => f.write_str("access control lists replaced"),
             Self::GuardUpdated(role) => write!(f, "owner guard of {role} updated"),
+            Self::Safeguarded(what) => write!(f, "{what} on {}", what.agent_id),
             Self::LeaseExpiring(warning) => {
                 let (id, Warning { agent_id, left, .. }) = (warning.reservation_id(), &**warning);
                 write!(f, "reservation {id} on {agent_id} expires in {left:?}")

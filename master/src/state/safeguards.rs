@@ -13,9 +13,9 @@ use resources::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::agents::Agent;
-use super::command::{Effect, Response};
-use super::rejection::Rejection;
-use super::{Moment, State};
+use super::command::{Change, Effect, Response};
+use super::rejection::{Rejection, list};
+use super::{Moment, State, level};
 
 /// A volume of an agent: an id is unique per role there.
 pub type VolumeName = (Role, VolumeId);
@@ -88,6 +88,23 @@ impl fmt::Display for Care {
             Self::Trash { grace } => write!(f, "trash for {grace:?}"),
             Self::Restore => f.write_str("restore"),
         }
+    }
+}
+
+/// What was done to the safeguards of volumes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Safeguarded {
+    /// Where.
+    pub agent_id: AgentId,
+    /// Which, as they are on record.
+    pub volumes: Vec<Resource>,
+    /// What.
+    pub care: Care,
+}
+
+impl fmt::Display for Safeguarded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.care, list(&self.volumes))
     }
 }
 
@@ -184,7 +201,13 @@ impl State {
             }
             agent.moved(now.index);
         }
-        Ok((Response::Done, vec![Effect::CapacityChanged(agent_id.clone())]))
+        let mut effects = vec![Effect::CapacityChanged(agent_id.clone())];
+        // Events have the same places on all masters.
+        if self.level() >= level::PARTICULARS {
+            let what = Safeguarded { agent_id: agent_id.clone(), volumes, care };
+            effects.push(Effect::Change(Change::Safeguarded(Box::new(what))));
+        }
+        Ok((Response::Done, effects))
     }
 
     /// Destroys a volume whose time in the trash is over. One that was restored meanwhile, or

@@ -4,6 +4,7 @@
 use serde_json::{Value, json};
 
 use crate::calls::{Answer, call, volume};
+use crate::events;
 use crate::scheduler::{Stream, subscribe};
 use crate::support::{Agent, Cluster, json, until};
 
@@ -56,6 +57,8 @@ async fn volumes_are_protected_and_thrown_away() {
         assert_eq!(volumes.ask(change, grace).await.status, 400, "{change} {grace:?}");
     }
 
+    let request = events::request(&volumes.leader, "?holdfast_events=true");
+    let mut told = Stream::of(request).await;
     let answer = volumes.ask("PROTECT", None).await;
     assert_eq!((answer.status, answer.header("content-type")), (200, None));
     assert_eq!(volumes.listed().await[0]["protected"], true);
@@ -79,4 +82,9 @@ async fn volumes_are_protected_and_thrown_away() {
     // Its time is over: the agent destroys it, and the disk is reserved as before.
     assert_eq!(volumes.ask("TRASH", Some(1)).await.status, 200);
     until("it is destroyed", async || volumes.listed().await.is_empty()).await;
+    for change in ["PROTECT", "UNPROTECT", "TRASH", "RESTORE", "TRASH"] {
+        let event = events::next(&mut told, &["VOLUMES_SAFEGUARDED"]).await;
+        assert_eq!(event["volumes_safeguarded"]["change"], change);
+        assert!(has_volume(&event));
+    }
 }

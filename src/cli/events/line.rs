@@ -73,6 +73,10 @@ fn about(kind: &str, body: &Value) -> (String, String) {
             let parts = signed("-", &body["removed"]).chain(signed("+", &body["added"]));
             (text(&body["agent_id"]["value"]), parts.collect::<Vec<_>>().join(" "))
         }
+        "VOLUMES_SAFEGUARDED" => {
+            let volumes: String = signed(" ", &body["volumes"]).collect();
+            (text(&body["agent_id"]["value"]), text(&body["change"]) + &volumes)
+        }
         "RESERVATION_EXPIRING" => {
             let left = body["expires_in"]["nanoseconds"].as_u64().unwrap_or_default();
             let (left, agent) = (Duration::from_nanos(left), text(&body["agent_id"]["value"]));

@@ -1,8 +1,6 @@
 //! GET_AGENTS (spec §5.3): agents with what they have, what of it is used and what is offered.
 //! Pure. Next: `frameworks.rs`.
 
-use std::time::Duration;
-
 use proto::convert::shown::{ShownAgent, ShownAgentInfo};
 use proto::mesos::v1;
 use resources::collection::Resources;
@@ -57,10 +55,8 @@ pub(crate) fn drain_info(agent: &Agent) -> Option<v1::DrainInfo> {
         Activation::Draining(drain) => (v1::DrainState::Draining, drain),
         Activation::Drained(drain) => (v1::DrainState::Drained, drain),
     };
-    let nanoseconds = |grace: Duration| i64::try_from(grace.as_nanos()).unwrap_or(i64::MAX);
-    let max_grace_period = drain.max_grace.map(nanoseconds);
     let config = v1::DrainConfig {
-        max_grace_period: max_grace_period.map(|nanoseconds| v1::DurationInfo { nanoseconds }),
+        max_grace_period: drain.max_grace.map(super::duration),
         mark_gone: Some(drain.mark_gone),
     };
     Some(v1::DrainInfo { state: state.into(), config })

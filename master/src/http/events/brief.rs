@@ -71,6 +71,9 @@ fn brief(told: &Told) -> Option<Brief> {
             let kind = if is_volume { "VOLUME_UPDATED" } else { "RESERVATION_UPDATED" };
             (kind, agent_id.to_string(), format!("-{resource}"))
         }
+        Event::Safeguarded(what) => {
+            ("VOLUMES_SAFEGUARDED", what.agent_id.to_string(), what.to_string())
+        }
         Event::Expiring(warning) => {
             let detail = format!("in {:?} on {}", warning.left, warning.agent_id);
             ("RESERVATION_EXPIRING", warning.reservation_id().to_string(), detail)

@@ -6,6 +6,7 @@ use std::iter;
 use proto::convert;
 use proto::mesos::v1;
 use proto::mesos::v1::master::Event as Message;
+use proto::mesos::v1::master::call::{SafeguardVolumes, safeguard_volumes::Change};
 use proto::mesos::v1::master::event::{
     AgentAdded, AgentRemoved, AgentUpdated, FrameworkAdded, FrameworkRemoved, FrameworkUpdated,
     OperationUpdated, QuotaUpdated, ReservationExpiring, ResourcesUpdated, Subscribed, TaskAdded,
@@ -25,6 +26,7 @@ use crate::auth::Viewer;
 use crate::history::{Event, Outcome, Place};
 use crate::state::Task;
 use crate::state::operations::{OperationRecord, OperationState};
+use crate::state::safeguards::{Care, Safeguarded};
 use crate::state::tenure::leases::Warning;
 
 /// Time between heartbeats, told to clients.
@@ -114,6 +116,7 @@ fn mesos(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
         | Event::Converted(..)
         | Event::Lost(..)
         | Event::Expiring(_)
+        | Event::Safeguarded(_)
         | Event::QuotaUpdated(..) => return None,
     })
 }
@@ -157,6 +160,7 @@ fn ours(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
                 }
             })
         }
+        Event::Safeguarded(what) => safeguarded(what, viewer),
         Event::Expiring(warning) => expiring(warning, viewer),
         Event::QuotaUpdated(role, quota) => {
             viewer.sees_quota(role.as_str()).then_some(())?;
@@ -175,14 +179,30 @@ fn ours(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
     }
 }
 
+fn safeguarded(what: &Safeguarded, viewer: &Viewer<'_>) -> Option<Message> {
+    what.volumes.iter().all(|volume| viewer.sees(volume)).then_some(())?;
+    let (change, grace) = match what.care {
+        Care::Protect => (Change::Protect, None),
+        Care::Unprotect => (Change::Unprotect, None),
+        Care::Trash { grace } => (Change::Trash, Some(grace)),
+        Care::Restore => (Change::Restore, None),
+    };
+    let volumes_safeguarded = Some(SafeguardVolumes {
+        agent_id: answers::agent_id(&what.agent_id),
+        volumes: convert::resource::list_to_wire(&what.volumes, Format::Endpoint),
+        change: change.into(),
+        grace_period: grace.map(answers::duration),
+    });
+    Some(Message { volumes_safeguarded, ..of(Type::VolumesSafeguarded) })
+}
+
 fn expiring(warning: &Warning, viewer: &Viewer<'_>) -> Option<Message> {
     warning.stack.iter().all(|level| viewer.sees_role(level.role.as_str())).then_some(())?;
-    let nanoseconds = i64::try_from(warning.left.as_nanos()).unwrap_or(i64::MAX);
     let reservation_expiring = Some(ReservationExpiring {
         agent_id: answers::agent_id(&warning.agent_id),
         reservation_id: warning.reservation_id().to_string(),
         role: warning.stack.last()?.role.to_string(),
-        expires_in: v1::DurationInfo { nanoseconds },
+        expires_in: answers::duration(warning.left),
     });
     Some(Message { reservation_expiring, ..of(Type::ReservationExpiring) })
 }
