@@ -23,7 +23,7 @@ use crate::log_store::LogStore;
 use crate::machine::Machine;
 use crate::members::Members;
 use crate::membership::Finisher;
-use crate::network::{self, Dialer, Handshake, PeerService};
+use crate::network::{self, Dialer, Handshake, Mailbox, PeerService};
 use crate::node::{Inner, Node};
 use crate::partial::Partial;
 use crate::reads::Barrier;
@@ -196,7 +196,7 @@ impl<M: Machine> Node<M> {
         let (auditor, repair) = parts.auditing(&config, &leadership);
         let (registry, watchdog) = (parts.registry(), parts.watchdog(&config, &shared));
         let Parts { timing, raft, log, snapshots, state, handshake, members, .. } = parts;
-        let Parts { audited, room, partial, trail, .. } = parts;
+        let Parts { audited, room, partial, trail, dialer, .. } = parts;
         let finisher = Finisher { raft: raft.clone(), changing: shared.changing.clone() };
         let upkeep = Upkeep {
             raft: raft.clone(),
@@ -221,9 +221,7 @@ impl<M: Machine> Node<M> {
             supervisor.spawn_endless("audit", auditor.run()),
             supervisor.spawn_endless("repair", repair.run()),
         ];
-        let Shared { heard, counts, stall, changing } = shared;
-        let network = environment.network.clone();
-        let tasks = Mutex::new(tasks);
+        let Shared { heard, counts, stall, changing, mailbox } = shared;
         Self::of(Inner {
             config,
             timing,
@@ -234,7 +232,9 @@ impl<M: Machine> Node<M> {
             state,
             handshake,
             members,
-            network,
+            network: environment.network.clone(),
+            dialer,
+            mailbox,
             changing,
             leadership,
             barrier,
@@ -245,7 +245,7 @@ impl<M: Machine> Node<M> {
             partial,
             heard,
             closing,
-            tasks,
+            tasks: Mutex::new(tasks),
         })
     }
 }
@@ -280,6 +280,7 @@ async fn core<M: Machine>(
 struct Shared {
     heard: Arc<Heard>,
     counts: Arc<Counts>,
+    mailbox: Arc<Mailbox>,
     stall: Arc<Stall>,
     changing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -381,6 +382,7 @@ impl<M: Machine> Parts<M> {
         closing: CancellationToken,
     ) -> impl Future<Output = ()> + Send + use<M> {
         let service = PeerService {
+            mailbox: shared.mailbox.clone(),
             raft: self.raft.clone(),
             handshake: self.handshake.clone(),
             heard: shared.heard.clone(),

@@ -1,6 +1,6 @@
 //! Peers talking to peers over gRPC streams. Must not know what entries mean.
 //! Reading order: `hello.rs` (who speaks), `greeting.rs`, `client.rs`, `acknowledged.rs`,
-//! `commits.rs`, `audit.rs`, `server.rs`, `transfer.rs`, `socket.rs`.
+//! `commits.rs`, `audit.rs`, `relay.rs`, `server.rs`, `transfer.rs`, `socket.rs`.
 
 mod acknowledged;
 mod audit;
@@ -8,6 +8,7 @@ mod client;
 mod commits;
 mod greeting;
 mod hello;
+mod relay;
 mod server;
 mod socket;
 mod transfer;
@@ -18,6 +19,7 @@ pub(crate) use acknowledged::Acknowledged;
 pub(crate) use client::Dialer;
 pub(crate) use greeting::{Unmet, greet, meet};
 pub(crate) use hello::Handshake;
+pub(crate) use relay::Mailbox;
 pub(crate) use server::{PeerService, serve};
 
 /// Idle time after which a connection is probed. A peer that vanished without a reset is

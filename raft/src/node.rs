@@ -28,7 +28,7 @@ use crate::levels;
 use crate::log_store::LogStore;
 use crate::machine::{AppliedBatch, Batch, Committed, Machine};
 use crate::members::Members;
-use crate::network::Handshake;
+use crate::network::{Dialer, Handshake, Mailbox};
 use crate::partial::Partial;
 use crate::reads::{Barrier, not_leading};
 use crate::room::Room;
@@ -62,6 +62,8 @@ pub(crate) struct Inner<M: Machine> {
     pub(crate) handshake: Arc<Handshake>,
     pub(crate) members: Arc<Members>,
     pub(crate) network: Arc<dyn Network>,
+    pub(crate) dialer: Dialer<M>,
+    pub(crate) mailbox: Arc<Mailbox>,
     /// Held by whoever changes the members.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) leadership: watch::Receiver<Leadership>,

@@ -9,7 +9,6 @@ use axum::response::Response;
 use raft::Recorded;
 use resources::id::{AgentId, LogIndex, OperationId};
 use resources::operation::Operation;
-use resources::resource::Resource;
 use serde::Serialize;
 
 use super::error::Failure;
@@ -27,6 +26,9 @@ use crate::state::tenure::Reclaimed;
 const LIMIT_DEFAULT: usize = 100;
 /// Entries of an answer at most.
 const LIMIT_MAX: usize = 10_000;
+
+/// The call that has several operations.
+pub(super) const TRANSACTION: &str = "TRANSACTION";
 
 /// One request.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -148,9 +150,10 @@ fn of(recorded: &Applied) -> Vec<Entry> {
     let entries = outcomes.flat_map(|(slot, (command, response))| {
         let entry = || Entry::new(recorded, slot, command, response);
         match (&command.kind, response) {
-            (CommandKind::RecordRequests { requests, .. }, _) => {
+            (CommandKind::RecordRequests { requests, omitted }, _) => {
                 let place = (recorded.index.0, slot);
-                requests.iter().map(|request| Entry::of_edge(place, request)).collect()
+                let named = requests.iter().map(|request| Entry::of_edge(place, request));
+                named.chain((*omitted > 0).then(|| entry().of_omitted(*omitted))).collect()
             }
             (_, Outcome::Reclaimed(orders)) => {
                 orders.iter().map(|it| entry().of_order(it)).collect()
@@ -172,7 +175,7 @@ fn of(recorded: &Applied) -> Vec<Entry> {
     entries.collect()
 }
 
-fn texts(resources: Vec<Resource>) -> Vec<String> {
+fn texts(resources: Vec<impl ToString>) -> Vec<String> {
     resources.iter().map(ToString::to_string).collect()
 }
 
@@ -214,7 +217,19 @@ impl Entry {
         }
     }
 
+    /// Requests of which nothing is known but their number.
+    fn of_omitted(self, count: u64) -> Self {
+        Self {
+            call: "OTHERS".to_owned(),
+            outcome: "refused",
+            detail: "or tried: too many callers to name each".to_owned(),
+            times: u32::try_from(count).unwrap_or(u32::MAX),
+            ..self
+        }
+    }
+
     fn of_edge((index, slot): (u64, usize), request: &EdgeRequest) -> Self {
+        let subject = request.subject.clone().unwrap_or_default();
         let (outcome, detail) = match &request.outcome {
             EdgeOutcome::Tried => ("tried", String::new()),
             EdgeOutcome::Begun => ("begun", String::new()),
@@ -227,10 +242,10 @@ impl Entry {
             principal: request.principal.as_ref().map(ToString::to_string),
             source: request.source.to_string(),
             call: request.call.to_string(),
-            agent_id: None,
+            agent_id: subject.agent_id.as_ref().map(ToString::to_string),
             operation_ids: Vec::new(),
-            before: Vec::new(),
-            after: Vec::new(),
+            before: texts(subject.before),
+            after: texts(subject.after),
             outcome,
             detail,
             times: request.times,
@@ -248,17 +263,18 @@ fn asked(kind: &CommandKind) -> Asked<'_> {
         }
         CommandKind::Transact { members, .. } => {
             let operations = members.iter().map(|one| (&one.operation_id, &one.operation));
-            ("TRANSACTION".to_owned(), None, operations.collect())
+            (TRANSACTION.to_owned(), None, operations.collect())
         }
         CommandKind::Accept { accept, .. } => {
             ("ACCEPT".to_owned(), Some(&accept.agent_id), Vec::new())
         }
         CommandKind::Reclaim { agent_id, .. } => ("RECLAIM".to_owned(), Some(agent_id), Vec::new()),
-        // The first word of a command is its name.
-        other => {
-            let text = other.to_string();
-            let call = text.split(' ').next().unwrap_or_default();
-            (call.to_uppercase().replace('-', "_"), None, Vec::new())
-        }
+        other => (call_of(other), None, Vec::new()),
     }
+}
+
+/// The name of a command is its first word.
+pub(super) fn call_of(command: &impl ToString) -> String {
+    let text = command.to_string();
+    text.split(' ').next().unwrap_or_default().to_uppercase().replace('-', "_")
 }

@@ -51,9 +51,17 @@ pub(crate) struct Operators {
 }
 
 impl Operators {
-    async fn authenticate(&self, header: Option<String>) -> Result<Option<Principal>, Status> {
+    async fn authenticate(
+        &self,
+        header: Option<String>,
+        source: &SourceAddr,
+    ) -> Result<Option<Principal>, Status> {
         let known = self.app.config.authenticator.http(Realm::Readwrite, header.as_deref()).await;
-        known.map_err(|_| unauthenticated())
+        known.map_err(|_| {
+            let failure = Failure::Unauthenticated(Realm::Readwrite);
+            self.app.refusals.note_call(&Caller::new(None, source).plain, EXECUTE, &failure);
+            unauthenticated()
+        })
     }
 }
 
@@ -65,12 +73,13 @@ impl OperatorService for Operators {
         &self,
         request: tonic::Request<Streaming<ExecuteRequest>>,
     ) -> Result<Response<Self::ExecuteStream>, Status> {
-        let principal = self.authenticate(authorization(request.metadata())?).await?;
+        let source = grpc::source(request.extensions());
+        let principal = self.authenticate(authorization(request.metadata())?, &source).await?;
         let standing = self.app.gate.standing();
         if !matches!(standing, Standing::Here(_)) {
             return Err(not_leading(&standing));
         }
-        let caller = Caller::new(principal.as_ref(), &grpc::source(request.extensions()));
+        let caller = Caller::new(principal.as_ref(), &source);
         let (answers, answered) = mpsc::channel(ANSWERS_WAITING_MAX);
         let serving = serve(Arc::clone(&self.app), caller, request.into_inner(), answers);
         // Served by whoever takes the answers: it ends with the connection, and rests while the
@@ -98,6 +107,9 @@ impl Caller {
         Self { plain: incoming("/api/v1"), forcing: incoming("/api/v1?force=true") }
     }
 }
+
+/// What the trail says of a call that was not understood.
+const EXECUTE: &str = "OperatorService.Execute";
 
 type Answers = mpsc::Sender<Result<ExecuteResponse, Status>>;
 
@@ -199,9 +211,10 @@ async fn one(
     call: &Call,
     operation: proto::holdfast::operator::Operation,
 ) -> Result<Answered, Failure> {
-    let mut options = wire::options(call)?;
-    let asked = wire::asked(operation)?;
-    options.if_version = wire::only_version(call, &asked.0)?;
+    let note = |failure: &Failure| app.refusals.note_call(incoming, EXECUTE, failure);
+    let mut options = wire::options(call).inspect_err(note)?;
+    let asked = wire::asked(operation).inspect_err(note)?;
+    options.if_version = wire::only_version(call, &asked.0).inspect_err(note)?;
     match execute::operate(app, incoming, options, asked).await? {
         Outcome::Accepted(accepted) => Ok(Answered::Accepted(wire::accepted(accepted))),
         Outcome::DryRun(response) => wire::dry_run(response).await,
@@ -214,8 +227,10 @@ async fn several(
     call: &Call,
     operations: Vec<proto::holdfast::operator::Operation>,
 ) -> Result<Answered, Failure> {
-    let options = wire::options(call)?;
-    let (if_versions, operations) = (wire::versions(call)?, wire::members(operations)?);
+    let note = |failure: &Failure| app.refusals.note_call(incoming, EXECUTE, failure);
+    let options = wire::options(call).inspect_err(note)?;
+    let if_versions = wire::versions(call).inspect_err(note)?;
+    let operations = wire::members(operations).inspect_err(note)?;
     match execute::transact(app, incoming, options, if_versions, operations).await? {
         Outcome::Accepted(accepted) => Ok(Answered::Transaction(wire::transacted(accepted))),
         Outcome::DryRun(response) => wire::dry_run(response).await,

@@ -19,11 +19,12 @@ use super::incoming::Incoming;
 use super::options::{Earnest, Options, Wait};
 use super::permit::Asked;
 use super::redirect::{HOLD_MAX, Standing};
-use super::{App, dry_run, forced, permit, read, room};
+use super::refusals::Manner;
+use super::{App, audit, dry_run, forced, permit, read, room};
 use crate::leader::{
     Accepted, Call, NotSettled, ProposeFailure, Refusal, Request, Transaction, TransactionAccepted,
 };
-use crate::state::operations::OperationState;
+use crate::state::operations::{OperationState, name};
 
 /// Names the transaction that an answer is about.
 const TRANSACTION_ID: HeaderName = HeaderName::from_static("holdfast-transaction-id");
@@ -73,28 +74,41 @@ pub(super) async fn operate(
     options: Options,
     asked: Asked,
 ) -> Result<Outcome<Accepted>, Failure> {
+    let manner = Manner::of(&options);
+    let outcome = carry_out(app, incoming, options, &asked).await;
+    let what = (name(&asked.1), std::slice::from_ref(&asked));
+    app.refusals.note_operations((incoming, manner), what, outcome.as_ref().err());
+    outcome
+}
+
+async fn carry_out(
+    app: &App,
+    incoming: &Incoming,
+    options: Options,
+    asked: &Asked,
+) -> Result<Outcome<Accepted>, Failure> {
     // What few calls need stands in a box, so that it is not carried about with every one.
-    permit::operation(app, incoming, options.earnest, &asked).await?;
-    forced::check(app, incoming, std::slice::from_ref(&asked)).await?;
-    room::check(app, [&asked.1])?;
+    permit::operation(app, incoming, options.earnest, asked).await?;
+    forced::check(app, incoming, std::slice::from_ref(asked)).await?;
     let (agent_id, operation) = asked;
-    let call = Call {
+    room::check(app, [operation])?;
+    let call = || Call {
         principal: incoming.principal.clone(),
         source: incoming.source.clone(),
-        key: options.key,
+        key: options.key.clone(),
         if_version: options.if_version,
         agent_id: agent_id.clone(),
-        operation,
+        operation: operation.clone(),
     };
     if options.earnest == Earnest::DryRun {
-        let request = Request::Operate(call);
+        let request = Request::Operate(call());
         let answer = Box::pin(dry_run::answer(app, incoming, &request)).await?;
         return Ok(Outcome::DryRun(answer));
     }
-    let accepted = until_decided(app, incoming, || app.handle.execute(call.clone())).await?;
-    app.counters.accepted(&call.operation);
+    let accepted = until_decided(app, incoming, || app.handle.execute(call())).await?;
+    app.counters.accepted(operation);
     if let Wait::Checkpointed { timeout } = options.wait {
-        Box::pin(settle(app, (&accepted.operation_id, Some(&agent_id)), timeout)).await?;
+        Box::pin(settle(app, (&accepted.operation_id, Some(agent_id)), timeout)).await?;
     }
     Ok(Outcome::Accepted(accepted))
 }
@@ -144,23 +158,36 @@ pub(super) async fn transact(
     if_versions: BTreeMap<AgentId, u64>,
     operations: Vec<Asked>,
 ) -> Result<Outcome<TransactionAccepted>, Failure> {
-    permit::transaction(app, incoming, options.earnest, &operations).await?;
-    forced::check(app, incoming, &operations).await?;
+    let manner = Manner::of(&options);
+    let outcome = carry_out_all(app, incoming, options, if_versions, &operations).await;
+    let what = (audit::TRANSACTION, &operations[..]);
+    app.refusals.note_operations((incoming, manner), what, outcome.as_ref().err());
+    outcome
+}
+
+async fn carry_out_all(
+    app: &App,
+    incoming: &Incoming,
+    options: Options,
+    if_versions: BTreeMap<AgentId, u64>,
+    operations: &[Asked],
+) -> Result<Outcome<TransactionAccepted>, Failure> {
+    permit::transaction(app, incoming, options.earnest, operations).await?;
+    forced::check(app, incoming, operations).await?;
     room::check(app, operations.iter().map(|(_, operation)| operation))?;
-    let transaction = Transaction {
+    let transaction = || Transaction {
         principal: incoming.principal.clone(),
         source: incoming.source.clone(),
-        key: options.key,
-        if_versions,
-        operations,
+        key: options.key.clone(),
+        if_versions: if_versions.clone(),
+        operations: operations.to_vec(),
     };
     if options.earnest == Earnest::DryRun {
-        let answer = dry_run::answer(app, incoming, &Request::Transact(transaction)).await?;
+        let answer = dry_run::answer(app, incoming, &Request::Transact(transaction())).await?;
         return Ok(Outcome::DryRun(answer));
     }
-    let accepted =
-        until_decided(app, incoming, || app.handle.transact(transaction.clone())).await?;
-    transaction.operations.iter().for_each(|(_, done)| app.counters.accepted(done));
+    let accepted = until_decided(app, incoming, || app.handle.transact(transaction())).await?;
+    operations.iter().for_each(|(_, done)| app.counters.accepted(done));
     if let Wait::Checkpointed { timeout } = options.wait {
         let each = accepted.operation_ids.iter().map(|id| settle(app, (id, None), timeout));
         future::try_join_all(each).await?;
@@ -191,7 +218,7 @@ pub(super) async fn until_decided<T, F: Future<Output = Result<T, Refusal>>>(
             Ok(done) => return Ok(done),
             Err(Refusal::Rejected(rejection)) => {
                 let refused = Refused::new(rejection, &app.viewer(incoming));
-                return Err(Failure::Refused(Box::new(refused)));
+                return Err(Failure::Refused(Box::new(Refused { is_decided: true, ..refused })));
             }
             Err(Refusal::Propose(ProposeFailure::NotLeader | ProposeFailure::NoLeader)) => {
                 failed = failed.max(Some(term));

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -46,6 +47,8 @@ pub(crate) struct Incoming {
     query: OnceLock<Result<BTreeMap<String, String>, InvalidForm>>,
     /// The type of that call, once it is known.
     pub(crate) named: Option<Type>,
+    /// Whether the trail was seen to by somebody who knew what it asks for.
+    pub(crate) is_noted: AtomicBool,
     body: Content,
 }
 
@@ -61,8 +64,8 @@ impl Incoming {
     pub(crate) fn new(request: Request, source: SourceAddr) -> Self {
         let (head, body) = request.into_parts();
         let body = Content::Unread(Mutex::new(body));
-        let query = OnceLock::new();
-        Self { head, principal: None, source, call: None, query, named: None, body }
+        let (query, is_noted) = (OnceLock::new(), AtomicBool::new(false));
+        Self { head, principal: None, source, call: None, query, named: None, is_noted, body }
     }
 
     /// One header as text.

@@ -200,7 +200,7 @@ impl App {
 async fn answer(app: &App, mut incoming: Incoming) -> Response {
     let form = ErrorForm::of(incoming.headers());
     let outcome = dispatch(app, &mut incoming).await;
-    app.refusals.note(&incoming, &outcome);
+    app.refusals.note(&incoming, outcome.as_ref().err());
     incoming.discard().await;
     finish(app, form, outcome)
 }

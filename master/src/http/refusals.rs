@@ -2,168 +2,187 @@
 //! equal ones as one, and told to the log at most once a second, so that nobody can fill it by
 //! asking. Must not know how the log is read: that is `audit.rs`. Next: `audit.rs`.
 
-use std::collections::BTreeMap;
+mod gathered;
+
+use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use axum::response::Response;
 use http::{HeaderName, Method};
 use parking_lot::Mutex;
-use proto::mesos::v1::master::call::Type;
-use resources::id::Principal;
 use resources::text::Text;
 use resources::time::Timestamp;
 
-use super::App;
+use self::gathered::Gathered;
 use super::error::Failure;
 use super::incoming::Incoming;
-use super::operator;
-use super::redirect::Standing;
+use super::options::{Earnest, Options};
+use super::permit::Asked;
+use super::{App, audit, operator, route};
 use crate::leader::Administration;
+use crate::state::audit::Subject;
 use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, SourceAddr};
-use crate::state::level;
-use crate::state::limits::EDGE_REQUESTS_MAX;
+use crate::state::{Rule, level};
 
 /// Shortest time between two commands of them.
 const TELL_INTERVAL: Duration = Duration::from_secs(1);
-/// How much of a refusal is kept.
-const REASON_CHARACTERS_MAX: usize = 200;
+/// How much of a text is kept.
+const TEXT_BYTES_MAX: usize = 200;
+/// Resources that are named of what a request takes, and of what it makes.
+const NAMED_MAX: usize = 3;
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// What was refused or tried since the log was last told.
 #[derive(Debug, Default)]
 pub(super) struct Refusals(Mutex<Gathered>);
 
-#[derive(Debug, Default)]
-struct Gathered {
-    /// Equal requests, with when the first one came and how many there were.
-    requests: BTreeMap<Kind, (Timestamp, u32)>,
-    omitted: u64,
+/// How a request was made.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Manner {
+    is_dry: bool,
+    /// Whether a refusal of the leader's stands in the log: under a key, and about whole agents.
+    is_logged: bool,
 }
 
-/// What equal requests have in common.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Kind {
-    principal: Option<Principal>,
-    source: Text,
-    call: Text,
-    outcome: EdgeOutcome,
+impl Manner {
+    pub(super) fn of(options: &Options) -> Self {
+        Self { is_dry: options.earnest == Earnest::DryRun, is_logged: options.key.is_some() }
+    }
+
+    /// What is to be noted; none where the log has it, or it may come again.
+    fn outcome(self, failure: Option<&Failure>) -> Option<EdgeOutcome> {
+        let Some(failure) = failure else { return self.is_dry.then_some(EdgeOutcome::Tried) };
+        let is_decided = matches!(failure, Failure::Refused(refused) if refused.is_decided);
+        let status = failure.status();
+        (status.is_client_error() && !(is_decided && self.is_logged)).then(|| {
+            let reason = brief(failure.full_report().message);
+            EdgeOutcome::Refused { status: status.as_u16(), reason }
+        })
+    }
 }
 
 impl Refusals {
-    /// Takes note of a mutating request with its outcome, unless the log has it.
-    pub(super) fn note(&self, incoming: &Incoming, outcome: &Result<Response, Failure>) {
-        let outcome = match outcome {
-            Err(failure) if is_refusal(incoming, failure) => EdgeOutcome::Refused {
-                status: failure.status().as_u16(),
-                reason: brief(&failure.full_report().message),
-            },
-            Ok(_) if is_dry(incoming) => EdgeOutcome::Tried,
-            Ok(_) | Err(_) => return,
+    /// Takes note of a request at its end, unless that was done with more knowledge.
+    pub(super) fn note(&self, incoming: &Incoming, failure: Option<&Failure>) {
+        if incoming.is_noted.load(Ordering::Relaxed) {
+            return;
+        }
+        let dry_run = incoming.query().ok().and_then(|query| query.get("dry_run"));
+        let manner = Manner {
+            is_dry: dry_run.is_some_and(|dry_run| dry_run == "true"),
+            is_logged: incoming.headers().contains_key(IDEMPOTENCY_KEY)
+                || incoming.named.is_some_and(operator::is_about_agents),
         };
-        if let Some(call) = call(incoming) {
-            let (principal, source) = (incoming.principal.clone(), host(incoming));
-            self.0.lock().add(Kind { principal, source, call, outcome });
+        if let Some(outcome) = manner.outcome(failure)
+            && let Some(call) = call(incoming)
+        {
+            self.0.lock().add(request(incoming, call, outcome));
         }
     }
 
-    fn take(&self) -> Option<CommandKind> {
-        let Gathered { requests, omitted } = std::mem::take(&mut *self.0.lock());
-        if requests.is_empty() {
-            return None;
+    /// The same of a call that was refused before it was understood.
+    pub(super) fn note_call(&self, incoming: &Incoming, call: &str, failure: &Failure) {
+        if let Some(outcome) = (Manner { is_dry: false, is_logged: false }).outcome(Some(failure)) {
+            self.0.lock().add(request(incoming, call, outcome));
         }
-        let request = |(kind, (at, times)): (Kind, (Timestamp, u32))| {
-            let Kind { principal, source, call, outcome } = kind;
-            EdgeRequest { at, principal, source: SourceAddr(source), call, outcome, times }
-        };
-        let requests = requests.into_iter().map(request).collect();
-        Some(CommandKind::RecordRequests { requests, omitted })
+    }
+
+    /// The same of one operation or a transaction.
+    pub(super) fn note_operations(
+        &self,
+        (incoming, manner): (&Incoming, Manner),
+        (call, asked): (&str, &[Asked]),
+        failure: Option<&Failure>,
+    ) {
+        incoming.is_noted.store(true, Ordering::Relaxed);
+        let Some(outcome) = manner.outcome(failure) else { return };
+        let first = asked.first().map(|(agent_id, _)| agent_id);
+        let subject = Some(Subject {
+            agent_id: first.filter(|first| asked.iter().all(|(id, _)| id == *first)).cloned(),
+            before: some(asked.iter().flat_map(|(_, operation)| operation.consumed())),
+            after: some(asked.iter().flat_map(|(_, operation)| operation.converted())),
+        });
+        self.0.lock().add(EdgeRequest { subject, ..request(incoming, call, outcome) });
+    }
+
+    /// The same of a rule.
+    pub(super) fn note_rule(
+        &self,
+        (incoming, manner): (&Incoming, Manner),
+        rule: &Rule,
+        failure: Option<&Failure>,
+    ) {
+        incoming.is_noted.store(true, Ordering::Relaxed);
+        let Some(outcome) = manner.outcome(failure) else { return };
+        let subject = Some(Subject { after: vec![brief(rule)], ..Subject::default() });
+        let request = request(incoming, &audit::call_of(rule), outcome);
+        self.0.lock().add(EdgeRequest { subject, ..request });
     }
 }
 
-impl Gathered {
-    fn add(&mut self, kind: Kind) {
-        if let Some((_, times)) = self.requests.get_mut(&kind) {
-            *times = times.saturating_add(1);
-        } else if self.requests.len() < EDGE_REQUESTS_MAX {
-            self.requests.insert(kind, (now(), 1));
-        } else {
-            self.omitted += 1;
-        }
-    }
-}
-
-/// Tells the log, whenever this master leads. Never returns.
+/// Tells the log, through whoever leads. Never returns.
 pub(crate) async fn tell(app: Arc<App>) {
+    let gathered = &app.refusals.0;
     loop {
         tokio::time::sleep(TELL_INTERVAL).await;
-        // What a follower refuses waits until it leads: only a leader has the log's ear.
-        let Standing::Here(_) = app.gate.standing() else { continue };
-        if app.handle.level() < level::SECURITY {
+        app.handle.take_relayed().for_each(|kind| gathered.lock().add_all(kind));
+        let level = app.handle.level();
+        if level < level::SECURITY {
             continue;
         }
-        let Some(kind) = app.refusals.take() else { continue };
-        record(&app, kind).await;
+        let Some(kind) = gathered.lock().take(level) else { continue };
+        // Rather twice than not at all.
+        if let Err(error) = app.handle.propose_or_relay(kind.clone()).await {
+            tracing::debug!(%error, "requests wait for the trail");
+            gathered.lock().add_all(kind);
+        }
     }
 }
 
 /// Tells the log of something that is about to be done without it. Before, and not after: this
 /// master may not lead by then.
 pub(super) async fn announce(app: &App, incoming: &Incoming, call: &str) {
-    let request = EdgeRequest {
-        at: now(),
+    let requests = vec![request(incoming, call, EdgeOutcome::Begun)];
+    let kind = CommandKind::RecordRequests { requests, omitted: 0 };
+    if app.handle.level() >= kind.needs()
+        && let Err(error) = app.handle.administer(Administration::own(kind)).await
+    {
+        tracing::info!(%error, "a request did not come into the trail");
+    }
+}
+
+fn request(incoming: &Incoming, call: &str, outcome: EdgeOutcome) -> EdgeRequest {
+    let source: &str = &incoming.source.0;
+    EdgeRequest {
+        at: Timestamp::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(),
         principal: incoming.principal.clone(),
-        source: SourceAddr(host(incoming)),
+        source: SourceAddr(source.rsplit_once(':').map_or(source, |(host, _)| host).into()),
         call: brief(call),
-        outcome: EdgeOutcome::Begun,
+        outcome,
         times: 1,
-    };
-    let kind = CommandKind::RecordRequests { requests: vec![request], omitted: 0 };
-    if app.handle.level() >= kind.needs() {
-        record(app, kind).await;
+        subject: None,
     }
 }
 
-async fn record(app: &App, kind: CommandKind) {
-    if let Err(error) = app.handle.administer(Administration::own(kind)).await {
-        tracing::info!(%error, "requests did not come into the trail");
-    }
-}
-
-fn now() -> Timestamp {
-    Timestamp::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}
-
-/// Whether the answer is a refusal that did not come from the log. What is answered under a key,
-/// and commands about whole agents, are always decided there.
-fn is_refusal(incoming: &Incoming, failure: &Failure) -> bool {
-    let is_decided = matches!(failure, Failure::Refused(_))
-        && (incoming.headers().contains_key(IDEMPOTENCY_KEY)
-            || incoming.named.is_some_and(operator::is_about_agents));
-    failure.status().is_client_error() && !is_decided
-}
-
-fn is_dry(incoming: &Incoming) -> bool {
-    incoming.head.uri.query().is_some_and(|query| query.contains("dry_run=true"))
-}
-
-/// The name of a mutating request; none for reads.
-fn call(incoming: &Incoming) -> Option<Text> {
+/// The name of a mutating request; none for reads, and where there is nothing to be asked.
+fn call(incoming: &Incoming) -> Option<&str> {
     if matches!(incoming.head.method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return None;
     }
     match incoming.named {
-        Some(kind) if operator::is_read(kind) => None,
-        Some(kind) => Some(Type::as_str_name(&kind).into()),
-        None => Some(brief(incoming.head.uri.path())),
+        Some(kind) => (!operator::is_read(kind)).then(|| kind.as_str_name()),
+        None => Some(incoming.head.uri.path()).filter(|path| route::resolve(path).is_some()),
     }
 }
 
-fn host(incoming: &Incoming) -> Text {
-    let source: &str = &incoming.source.0;
-    source.rsplit_once(':').map_or(source, |(host, _)| host).into()
+fn some(mut all: impl Iterator<Item: Display>) -> Vec<Text> {
+    let mut named: Vec<Text> = all.by_ref().take(NAMED_MAX).map(brief).collect();
+    named.extend(all.next().map(|_| Text::from("and more")));
+    named
 }
 
-fn brief(text: &str) -> Text {
-    Text::new(text.chars().take(REASON_CHARACTERS_MAX).collect::<String>())
+fn brief(text: impl Display) -> Text {
+    let text = text.to_string();
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into()
 }

@@ -10,6 +10,7 @@ use resources::role::Role;
 use super::error::{Failure, Refused};
 use super::incoming::Incoming;
 use super::options::{Earnest, Options};
+use super::refusals::Manner;
 use super::{App, dry_run, execute};
 use crate::auth::{Action, Forbidden};
 use crate::leader::{Request, Ruling};
@@ -24,6 +25,19 @@ pub(super) async fn set(
     permitted: Result<(), Forbidden>,
 ) -> Result<Response, Failure> {
     let options = Options::of_cluster(incoming)?;
+    let manner = Manner::of(&options);
+    let outcome = carry_out(app, incoming, options, rule.clone(), permitted).await;
+    app.refusals.note_rule((incoming, manner), &rule, outcome.as_ref().err());
+    outcome
+}
+
+async fn carry_out(
+    app: &App,
+    incoming: &Incoming,
+    options: Options,
+    rule: Rule,
+    permitted: Result<(), Forbidden>,
+) -> Result<Response, Failure> {
     // A dry run names the checks that fail, those of form among them.
     if options.earnest == Earnest::Real {
         rule.check_form().map_err(|rejection| {

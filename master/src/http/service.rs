@@ -83,7 +83,7 @@ impl Service {
                 let form = ErrorForm::of(incoming.headers());
                 let outcome = mutating::answer(&self.app, &mut incoming, kind, call).await;
                 if outcome.is_err() {
-                    self.app.refusals.note(&incoming, &outcome);
+                    self.app.refusals.note(&incoming, outcome.as_ref().err());
                 }
                 Ok(finish(&self.app, form, outcome))
             }

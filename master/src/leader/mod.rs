@@ -39,6 +39,7 @@ mod outbox;
 mod propose;
 mod reading;
 mod reclaiming;
+mod relaying;
 pub mod request;
 mod rules;
 pub mod scheduler;

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use resources::id::Principal;
+use resources::id::{AgentId, Principal};
 use resources::text::Text;
 use resources::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,20 @@ pub struct EdgeRequest {
     pub outcome: EdgeOutcome,
     /// How many there were of this kind.
     pub times: u32,
+    /// What it was about, where it was read so far.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<Subject>,
+}
+
+/// What a request wanted to change, in few words.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Subject {
+    /// Its one agent.
+    pub agent_id: Option<AgentId>,
+    /// What it would have taken.
+    pub before: Vec<Text>,
+    /// What it would have made.
+    pub after: Vec<Text>,
 }
 
 /// What came of a request without the log.

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::authz::guarded_with;
-use crate::calls::{reservation, reserved_cpus, send};
-use crate::support::{client, json, until_some};
+use crate::calls::{call, reservation, reserved_cpus, send};
+use crate::support::{Cluster, client, json, until_some};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_is_on_record_with_what_came_of_it() {
@@ -24,8 +24,9 @@ async fn every_request_is_on_record_with_what_came_of_it() {
     for _ in 0..3 {
         assert_eq!(by("denied", post("", &theirs)).await.status, 403);
     }
+    assert_eq!(by("ops", post("", &theirs).header("idempotency-key", "k")).await.status, 400);
     assert_eq!(send(post("", &reserve)).await.status, 401);
-    assert_eq!(by("ops", post("?dry_run=true", &reserve)).await.status, 200);
+    assert_eq!(by("ops", post("?dry_run=%74rue", &reserve)).await.status, 200);
 
     let trail = until_some("the refusals on record", async || {
         let trail = json(&leader, "/api/v1/audit?limit=100").await?;
@@ -35,7 +36,7 @@ async fn every_request_is_on_record_with_what_came_of_it() {
         };
         let (refused, tried) = (of("refused"), of("tried"));
         let count = |of: &[Value]| of.iter().map(|e| e["times"].as_u64().unwrap()).sum::<u64>();
-        (count(&refused) == 4 && count(&tried) == 1).then_some((of("accepted"), refused, tried))
+        (count(&refused) == 5 && count(&tried) == 1).then_some((of("accepted"), refused, tried))
     });
     let (allowed, refused, tried) = trail.await;
     let reserved = allowed.iter().find(|entry| entry["call"] == "RESERVE").unwrap();
@@ -46,7 +47,10 @@ async fn every_request_is_on_record_with_what_came_of_it() {
     assert_eq!(reserved["before"].as_array().unwrap().len(), 1, "{reserved}");
     assert!(reserved["after"][0].as_str().unwrap().contains("ads"), "{reserved}");
     let denied = refused.iter().find(|entry| entry["principal"] == "denied").unwrap();
-    assert_eq!(denied["call"], "RESERVE_RESOURCES");
+    assert_eq!(denied["call"], "RESERVE");
+    for key in ["call", "agent_id", "before", "after"] {
+        assert_eq!(tried[0][key], reserved[key]);
+    }
     assert!(denied["detail"].as_str().unwrap().starts_with("403"), "{denied}");
     assert!(refused.iter().any(|entry| entry["principal"].is_null()), "{refused:?}");
     assert_eq!(tried[0]["principal"], "ops");
@@ -79,4 +83,39 @@ async fn trail_is_read_in_parts() {
     assert!(parts.len() >= 6, "{parts:?}");
     let last = json(&leader, "/api/v1/audit?limit=2").await.unwrap();
     assert_eq!(last.as_array().unwrap()[..], parts[parts.len() - 2..]);
+}
+
+/// The newest entry of this kind, once there is one.
+pub(crate) async fn noted(leader: &str, call: &str, outcome: &str) -> Value {
+    until_some(call, async || {
+        let trail = json(leader, "/api/v1/audit").await?;
+        trail.as_array()?.iter().rfind(|it| it["call"] == call && it["outcome"] == outcome).cloned()
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_follower_refuses_and_what_a_rule_replaces() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, r#"{"credentials": [{"principal": "a", "secret": "a"}]}"#).unwrap();
+    let credentials = &format!("--credentials={}", file.path().display());
+    let flags = ["--audit-trail-mb=8", credentials, "--authenticate-http-frameworks"];
+    let cluster = Cluster::start(3, 3, &flags).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.addresses.iter().find(|address| **address != leader).unwrap();
+    let request = client().post(format!("http://{follower}/api/v1/scheduler")).json(&json!({}));
+    assert_eq!(send(request).await.status, 401);
+    noted(&leader, "/api/v1/scheduler", "refused").await;
+
+    let weigh = |weight: f64| {
+        json!({"type": "UPDATE_WEIGHTS",
+            "update_weights": {"weight_infos": [{"role": "ads", "weight": weight}]}})
+    };
+    assert_eq!(call(&leader, "", &weigh(2.5)).await.status, 200);
+    let tried = call(&leader, "?dry_run=true", &weigh(3.5)).await.json();
+    assert_eq!(call(&leader, "", &weigh(3.5)).await.status, 200);
+    for told in [tried, noted(&leader, "UPDATE_WEIGHTS", "accepted").await] {
+        assert_eq!(told["before"], json!(["weight of ads: 2.5"]));
+        assert_eq!(told["after"], json!(["weight of ads: 3.5"]));
+    }
 }

@@ -18,7 +18,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use crate::authz::guarded;
+use crate::audit::noted;
+use crate::authz::{guarded, guarded_with};
 use crate::calls::{call, reservation, reserved_cpus, send};
 use crate::support::{Agent, Cluster, client, json, until};
 
@@ -303,4 +304,16 @@ async fn a_change_of_leader_ends_the_stream_with_the_address() {
     let mut bulk = Bulk::open(&next).await;
     operation_id(&bulk.one(single(reserve(agent.id.as_str(), 1.0))).await);
     assert_eq!(call(&next, "", &reservation(&agent, 1.0)).await.status, 202);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refusals_and_dry_runs_are_in_the_trail() {
+    let (_cluster, leader, agent) = guarded_with(&["--audit-trail-mb=8"]).await;
+    assert!(Bulk::try_open(&leader, Some("nobody")).await.is_err());
+    let mut bulk = Bulk::try_open(&leader, Some("ops")).await.unwrap();
+    bulk.one(Call { dry_run: true, ..single(reserve(agent.id.as_str(), 1.0)) }).await;
+    refused(bulk.one(together(vec![reserve(agent.id.as_str(), 1_000.0)])).await);
+    noted(&leader, "OperatorService.Execute", "refused").await;
+    assert_eq!(noted(&leader, "RESERVE", "tried").await["principal"], "ops");
+    assert_eq!(noted(&leader, "TRANSACTION", "refused").await["agent_id"], agent.id.as_str());
 }

@@ -19,7 +19,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::socket::incoming;
 use super::{
-    CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW, transfer,
+    CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, Mailbox, STREAM_WINDOW,
+    transfer,
 };
 use crate::building;
 use crate::codec::{self, Undecodable, check_version};
@@ -45,6 +46,7 @@ pub(crate) struct PeerService<M: Machine> {
     pub(crate) failover: Arc<Failover<M>>,
     pub(crate) members: Arc<Members>,
     pub(crate) stall: Arc<Stall>,
+    pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) audited: Arc<Audited<M>>,
     pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) partial: Arc<Partial>,
@@ -194,6 +196,15 @@ impl<M: Machine> RaftService for PeerService<M> {
     async fn greet(&self, request: Request<wire::Hello>) -> Result<Response<wire::Hello>, Status> {
         self.handshake.check_greeting(request.metadata())?;
         Ok(self.answer(self.handshake.introduction()))
+    }
+
+    async fn relay(
+        &self,
+        request: Request<wire::Relayed>,
+    ) -> Result<Response<wire::Empty>, Status> {
+        self.admit(&request)?;
+        self.mailbox.put(request.into_inner())?;
+        Ok(self.answer(wire::Empty {}))
     }
 
     type StreamAppendStream =

@@ -15,6 +15,8 @@ pub(crate) struct Refused {
     pub(crate) index: Option<usize>,
     /// Whether the asker may not see what is there: only what was asked for is repeated.
     pub(crate) is_veiled: bool,
+    /// Whether the leader said so, and not this edge.
+    pub(crate) is_decided: bool,
 }
 
 impl Refused {
@@ -22,7 +24,7 @@ impl Refused {
     pub(crate) fn new(rejection: Rejection, viewer: &Viewer<'_>) -> Self {
         let hides_tasks = !rejection.tasks().is_empty() && !viewer.sees_every_task();
         let is_veiled = hides_tasks || !rejection.resources().into_iter().all(|r| viewer.sees(r));
-        Self { rejection, index: None, is_veiled }
+        Self { rejection, index: None, is_veiled, is_decided: false }
     }
 
     pub(super) fn status(&self) -> StatusCode {

@@ -1,0 +1,108 @@
+//! Requests that wait for the log, in bounded room that nobody can take from the others: who asks
+//! for many different things is only counted. Pure. Next: `../audit.rs`.
+
+use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest};
+use crate::state::level;
+use crate::state::limits::EDGE_REQUESTS_MAX;
+
+/// Different requests of one caller that are told in full.
+const OF_ONE_MAX: usize = 32;
+/// Those of all callers.
+const IN_FULL_MAX: usize = EDGE_REQUESTS_MAX / 2;
+/// The room beyond this is for callers who have proved who they are.
+const FOR_ANYBODY_MAX: usize = EDGE_REQUESTS_MAX * 3 / 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Gathered {
+    requests: Vec<EdgeRequest>,
+    /// Those for which there was no room at all.
+    omitted: u64,
+}
+
+impl Gathered {
+    pub(super) fn add(&mut self, mut request: EdgeRequest) {
+        if self.count(&request) {
+            return;
+        }
+        let own = self.requests.iter().filter(|other| is_same_caller(other, &request)).count();
+        if own >= OF_ONE_MAX || self.requests.len() >= IN_FULL_MAX {
+            (request.call, request.subject) = ("OTHERS".into(), None);
+            if let EdgeOutcome::Refused { reason, .. } = &mut request.outcome {
+                *reason = "too many different ones to name each".into();
+            }
+            if self.count(&request) {
+                return;
+            }
+        }
+        let room = if request.principal.is_some() { EDGE_REQUESTS_MAX } else { FOR_ANYBODY_MAX };
+        match self.requests.len() < room {
+            true => self.requests.push(request),
+            false => self.omitted = self.omitted.saturating_add(request.times.into()),
+        }
+    }
+
+    /// Adds what [`Self::take`] gave, here or on another master.
+    pub(super) fn add_all(&mut self, kind: CommandKind) {
+        if let CommandKind::RecordRequests { requests, omitted } = kind {
+            requests.into_iter().for_each(|request| self.add(request));
+            self.omitted = self.omitted.saturating_add(omitted);
+        }
+    }
+
+    /// All of them as a command of this feature level, if there are any.
+    pub(super) fn take(&mut self, level: u32) -> Option<CommandKind> {
+        let Self { mut requests, omitted } = std::mem::take(self);
+        if level < level::PARTICULARS {
+            requests.iter_mut().for_each(|request| request.subject = None);
+        }
+        (!requests.is_empty()).then_some(CommandKind::RecordRequests { requests, omitted })
+    }
+
+    /// Counts a request with an equal one; says whether there is one.
+    fn count(&mut self, request: &EdgeRequest) -> bool {
+        let equal = self.requests.iter_mut().find(|other| {
+            is_same_caller(other, request)
+                && (&other.call, &other.outcome) == (&request.call, &request.outcome)
+                && other.subject == request.subject
+        });
+        equal.map(|equal| equal.times = equal.times.saturating_add(request.times)).is_some()
+    }
+}
+
+fn is_same_caller(one: &EdgeRequest, other: &EdgeRequest) -> bool {
+    one.principal == other.principal && one.source == other.source
+}
+
+#[cfg(test)]
+mod tests {
+    use resources::id::Principal;
+    use resources::time::Timestamp;
+
+    use super::*;
+    use crate::state::command::SourceAddr;
+
+    fn refused(principal: Option<&str>, host: u32, call: u32) -> EdgeRequest {
+        EdgeRequest {
+            at: Timestamp::default(),
+            principal: principal.map(Principal::new),
+            source: SourceAddr(host.to_string().into()),
+            call: call.to_string().into(),
+            outcome: EdgeOutcome::Refused { status: 403, reason: call.to_string().into() },
+            times: 1,
+            subject: None,
+        }
+    }
+
+    #[test]
+    fn a_flood_hides_nobody_else_and_is_counted() {
+        for (hosts, call_of_eve) in [(1, "7"), (1_000, "OTHERS")] {
+            let mut gathered = Gathered::default();
+            (0..1_000).for_each(|call| gathered.add(refused(None, call % hosts, call)));
+            gathered.add(refused(Some("eve"), 0, 7));
+            let last = gathered.requests.last().unwrap();
+            assert_eq!((last.principal.is_some(), last.call.as_str()), (true, call_of_eve));
+            let told: u32 = gathered.requests.iter().map(|request| request.times).sum();
+            assert_eq!(u64::from(told) + gathered.omitted, 1_001);
+        }
+    }
+}
