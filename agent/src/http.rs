@@ -168,11 +168,7 @@ async fn answer(server: &Server, request: Request) -> Response {
             let text = metrics::prometheus(server.uptime(), &server.progress, view.as_ref());
             ([(CONTENT_TYPE, PROMETHEUS)], text).into_response()
         }
-        "/metrics/snapshot" => {
-            let view = ready(server).await;
-            let named = metrics::snapshot(server.uptime(), &server.progress, view.as_ref());
-            json_answer(&Value::Object(named))
-        }
+        "/metrics/snapshot" => metrics_snapshot(server, parts.uri.query()).await,
         "/state" => match ready(server).await {
             Some(view) => json_answer(&state::state(view, server, &viewer)),
             None => recovering(),
@@ -196,6 +192,18 @@ async fn answer(server: &Server, request: Request) -> Response {
         _ => StatusCode::NOT_FOUND.into_response(),
     };
     jsonp(parts.uri.query(), response).await
+}
+
+/// No metric takes time, so that `timeout` is only checked.
+async fn metrics_snapshot(server: &Server, query: Option<&str>) -> Response {
+    let query = edge::form::parse(query.unwrap_or_default()).unwrap_or_default();
+    if let Some(timeout) = query.get("timeout")
+        && let Err(error) = resources::parse::duration(timeout)
+    {
+        return plain(StatusCode::BAD_REQUEST, format!("Invalid timeout '{timeout}': {error}"));
+    }
+    let view = ready(server).await;
+    json_answer(&Value::Object(metrics::snapshot(server.uptime(), &server.progress, view.as_ref())))
 }
 
 /// What runs here, looked up where it may take a while.

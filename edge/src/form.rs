@@ -20,12 +20,15 @@ pub enum InvalidForm {
 /// # Errors
 /// When an escape is none, or what it means is no text.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>, InvalidForm> {
-    let mut pairs = BTreeMap::new();
-    for pair in text.split(['&', ';']).filter(|pair| !pair.is_empty()) {
+    pairs(text).collect()
+}
+
+/// The same in their order, each as often as it comes.
+pub fn pairs(text: &str) -> impl Iterator<Item = Result<(String, String), InvalidForm>> {
+    text.split(['&', ';']).filter(|pair| !pair.is_empty()).map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        pairs.insert(decode(key, Plus::Blank)?, decode(value, Plus::Blank)?);
-    }
-    Ok(pairs)
+        Ok((decode(key, Plus::Blank)?, decode(value, Plus::Blank)?))
+    })
 }
 
 /// A path segment without its escapes; none when it is no text.

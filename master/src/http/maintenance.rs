@@ -2,11 +2,7 @@
 //! `/machine/up`, and the calls that read and change the same (spec §5.2, §6.1). Must not decide
 //! what becomes of agents. Next: `transaction.rs`.
 
-use axum::body::Body;
 use axum::response::Response;
-use edge::media::Media;
-use http::header::CONTENT_TYPE;
-use prost::Name;
 use proto::convert::maintenance as convert;
 use proto::mesos::v1;
 use proto::mesos::v1::allocator::{InverseOfferStatus, inverse_offer_status::Status};
@@ -69,22 +65,6 @@ fn said(answer: &InverseAnswer) -> InverseOfferStatus {
             nanoseconds: i64::try_from(answer.at.as_nanos()).unwrap_or(i64::MAX),
         },
     }
-}
-
-/// GET /maintenance/schedule.
-pub(super) fn read_schedule(picture: &Picture<'_>) -> Response {
-    as_json(&schedule(picture))
-}
-
-/// GET /maintenance/status.
-pub(super) fn read_status(picture: &Picture<'_>, answers: &[InverseAnswer]) -> Response {
-    as_json(&status(picture, answers))
-}
-
-fn as_json<M: prost::Message + Name>(message: &M) -> Response {
-    let mut response = Response::new(Body::from(proto::json::encode(message)));
-    response.headers_mut().insert(CONTENT_TYPE, Media::Json.header());
-    response
 }
 
 /// POST /maintenance/schedule.

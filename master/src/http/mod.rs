@@ -353,7 +353,8 @@ async fn show(app: &App, route: &Route, incoming: &Incoming) -> Result<Response,
         Route::State => read::state(app, &source, incoming)?,
         Route::Slaves => read::slaves(&source, incoming)?,
         Route::MaintenanceStatus => {
-            maintenance::read_status(&picture, &app.handle.inverse_answers().await)
+            let answers = app.handle.inverse_answers().await;
+            read::message(incoming, &maintenance::status(&picture, &answers))?
         }
         _ => of_state(app, route, &picture, incoming)?,
     };
@@ -401,11 +402,11 @@ fn of_state(
         Route::TransactionOf(id) => transaction::entry(app, view, incoming, id),
         Route::Purges => purges::list(app, &view.state, incoming),
         Route::Purge(id) => purges::show(app, &view.state, incoming, id),
-        Route::Quota => Ok(quota::read(picture)),
+        Route::Quota => read::message(incoming, &quota::status(picture)),
         Route::Weights => weights::read(picture, incoming),
         Route::Acls => acls::show(app, view, incoming),
         Route::Permission => acls::may(app, incoming),
-        Route::MaintenanceSchedule => Ok(maintenance::read_schedule(picture)),
+        Route::MaintenanceSchedule => read::message(incoming, &maintenance::schedule(picture)),
         _ => unreachable!("of_leader() reads the state for no other"),
     }
 }

@@ -15,6 +15,7 @@ use serde_json::json;
 use super::error::Failure;
 use super::incoming::Incoming;
 use super::options::{Earnest, Options};
+use super::selection::Selection;
 use super::{App, administer, read, rules, shapes};
 use crate::auth::{Action, Forbidden, Viewer};
 use crate::leader::{Consistency, Granted};
@@ -111,7 +112,10 @@ pub(super) async fn cancel(app: &App, incoming: &Incoming, id: &str) -> Result<R
 /// GET /api/v1/purges.
 pub(super) fn list(app: &App, state: &State, incoming: &Incoming) -> Result<Response, Failure> {
     permitted(app, incoming)?;
-    read::json(incoming, &entries(state, state.purges(), &app.viewer(incoming)))
+    let selection = Selection::of(incoming, &["purge_id", "scope", "state", "principal"])?;
+    let entries = entries(state, state.purges(), &app.viewer(incoming)).into_iter();
+    let placed = entries.map(|entry| ([format!("{:020}", entry.purge_id.0), String::new()], entry));
+    selection.answer(incoming, placed)
 }
 
 /// GET /api/v1/purges/{id}.

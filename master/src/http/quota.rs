@@ -3,12 +3,9 @@
 
 use std::borrow::Cow;
 
-use axum::body::Body;
 use axum::response::Response;
 use edge::form;
-use edge::media::Media;
 use http::Method;
-use http::header::CONTENT_TYPE;
 use proto::convert;
 use proto::mesos::v1::master::call::UpdateQuota;
 use proto::mesos::v1::quota::{QuotaRequest, QuotaStatus};
@@ -26,13 +23,6 @@ use crate::state::quota::{Prior, QuotaUpdate};
 pub(super) fn status(picture: &Picture<'_>) -> QuotaStatus {
     let quotas = picture.view.state.quotas();
     convert::quota::status(quotas.filter(|(role, _)| picture.viewer.sees_quota(role.as_str())))
-}
-
-/// GET /quota.
-pub(super) fn read(picture: &Picture<'_>) -> Response {
-    let mut response = Response::new(Body::from(proto::json::encode(&status(picture))));
-    response.headers_mut().insert(CONTENT_TYPE, Media::Json.header());
-    response
 }
 
 /// POST /quota and DELETE /quota/<role>.

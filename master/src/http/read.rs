@@ -162,6 +162,17 @@ pub(super) fn json(incoming: &Incoming, value: &impl Serialize) -> Result<Respon
     Ok(response)
 }
 
+/// The same of a message of Mesos.
+pub(super) fn message(
+    incoming: &Incoming,
+    message: &impl prost::Name,
+) -> Result<Response, Failure> {
+    document(incoming, |document| {
+        document.text(proto::json::encode(message));
+        Ok(())
+    })
+}
+
 /// The same of what is made in pieces.
 fn document(
     incoming: &Incoming,

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
+use edge::form;
 use http::HeaderValue;
 use http::header::LINK;
 use resources::resource::Label;
@@ -46,6 +47,10 @@ impl Selection {
             return Err(Failure::bad_request(text));
         }
         let query = incoming.query()?;
+        if form::pairs(incoming.head.uri.query().unwrap_or_default()).count() > query.len() {
+            let text = "Expecting each parameter once; several labels are separated by commas";
+            return Err(Failure::bad_request(text));
+        }
         let limit = match query.get("limit").map(|limit| limit.parse()) {
             None => usize::MAX,
             Some(Ok(limit)) if limit > 0 => limit,

@@ -183,3 +183,15 @@ async fn lists_are_selected_and_paged() {
     let agents = json(&leader, "/api/v1/agents?connected=true&hostname=a1").await.unwrap();
     assert_eq!(agents.as_array().unwrap().len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_parameter_is_passed_over() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    for list in ["reservations?label=a&label=b", "purges?x=1", "purges?limit=0"] {
+        assert_eq!(get(&leader, &format!("/api/v1/{list}")).await.unwrap().0, 400, "{list}");
+    }
+    for path in ["/quota", "/maintenance/schedule", "/maintenance/status"] {
+        assert_eq!(get(&leader, &format!("{path}?jsonp=f")).await.unwrap().1, "f({});", "{path}");
+    }
+}
