@@ -326,7 +326,7 @@ async fn answer_read(
         Type::GetFlags => {
             return Err(Failure::Forbidden("the flags are not for everybody to see".to_owned()));
         }
-        Type::GetMetrics => answers::metrics(&read::samples(app).await),
+        Type::GetMetrics => answers::metrics(&read::samples_for(app, incoming).await),
         _ => {
             let view = app.view(incoming, consistency).await?;
             if let Type::GetState | Type::GetTasks | Type::GetAgents = kind {

@@ -113,6 +113,17 @@ pub(super) async fn samples(app: &App) -> Vec<Sample> {
     metrics::samples(&facts, &app.counters)
 }
 
+/// For GET_METRICS, which everybody may call: who may not read the endpoint learns of no role and
+/// no framework.
+pub(super) async fn samples_for(app: &App, incoming: &Incoming) -> Vec<Sample> {
+    let mut samples = samples(app).await;
+    if may_read_metrics(app, incoming).is_err() {
+        let names_one = |name: &str| name.contains("/roles/") || name.contains("/frameworks/");
+        samples.retain(|sample| !sample.mesos.as_deref().is_some_and(names_one));
+    }
+    samples
+}
+
 /// Rules on endpoints name Mesos' path of the metrics; they hold for both forms.
 fn may_read_metrics(app: &App, incoming: &Incoming) -> Result<(), Failure> {
     match app.viewer(incoming).reads("/metrics/snapshot") {

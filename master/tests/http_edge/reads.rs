@@ -195,3 +195,17 @@ async fn no_parameter_is_passed_over() {
         assert_eq!(get(&leader, &format!("{path}?jsonp=f")).await.unwrap().1, "f({});", "{path}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_name_no_role_to_whom_their_endpoint_is_closed() {
+    let closed = r#"{"get_endpoints":[{"principals":{"type":"ANY"},"paths":{"type":"NONE"}}]}"#;
+    let quota = json!({"type": "UPDATE_QUOTA", "update_quota": {"force": true,
+        "quota_configs": [{"role": "hush", "limits": {"cpus": {"value": 3}}}]}});
+    for (acls, is_named) in [("{}", true), (closed, false)] {
+        let cluster = Cluster::start(1, 1, &[&format!("--acls={acls}")]).await;
+        let leader = cluster.leader().await;
+        assert_eq!(call(&leader, "", &quota).await.status, 200);
+        let told = call(&leader, "", &json!({"type": "GET_METRICS"})).await.text;
+        assert_eq!((told.contains("master/elected"), told.contains("hush")), (true, is_named));
+    }
+}
