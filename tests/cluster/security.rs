@@ -123,6 +123,7 @@ async fn life_of_a_volume_where_nobody_gets_in_unknown() {
     let keys = Keys::new();
     let dev = keys.start();
     let ca = &keys.authority.ca;
+    assert!(holdfast_json(&dev, ca, &["auth", "acls"])["acls"].is_object());
     let operate = async |agent, kind, resource: Value| dev.operate(agent, kind, &[resource]).await;
     assert_eq!(operate(0, "RESERVE_RESOURCES", reserved("disk", 64.0)).await, Outcome::Accepted);
     assert_eq!(operate(0, "CREATE_VOLUMES", volume("kept", 64.0)).await, Outcome::Accepted);

@@ -24,6 +24,8 @@ pub struct Acls {
     /// The answer where no rule matches.
     permissive: bool,
     rules: BTreeMap<Action, Vec<Rule>>,
+    /// The JSON that they were read from.
+    pub(super) text: String,
 }
 
 /// One rule: who, and what about.
@@ -101,7 +103,7 @@ impl Acls {
                 None => return Err(InvalidAcls::UnknownAction { key }),
             }
         }
-        Ok(Self { permissive, rules })
+        Ok(Self { permissive, rules, text: text.to_owned() })
     }
 
     /// Whether `subject` may do this to `object`. No subject is nobody that is known, no object
@@ -118,8 +120,9 @@ impl Acls {
 
     /// Lists that let nobody do anything, for a text that this program cannot read.
     #[must_use]
-    pub const fn closed() -> Self {
-        Self { permissive: false, rules: BTreeMap::new() }
+    pub fn closed() -> Self {
+        let text = r#"{"permissive": false}"#.to_owned();
+        Self { permissive: false, rules: BTreeMap::new(), text }
     }
 
     /// Whether the principal may replace these lists: `permissive` gives nobody that right.

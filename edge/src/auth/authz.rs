@@ -78,6 +78,12 @@ impl fmt::Display for Permission {
 }
 
 impl Authorizer {
+    /// The JSON of the lists that this process began with.
+    #[must_use]
+    pub fn own_text(&self) -> Option<&str> {
+        self.own.as_ref().map(|own| own.text.as_str())
+    }
+
     /// An authorizer with these lists.
     #[must_use]
     pub fn new(acls: Acls) -> Self {

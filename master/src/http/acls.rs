@@ -32,14 +32,10 @@ pub(super) fn show(app: &App, view: &View, incoming: &Incoming) -> Result<Respon
     if !app.viewer(incoming).sees_flags() {
         return Err(Failure::Forbidden("the lists are not for everybody to see".to_owned()));
     }
-    let own = app.config.flags.get("acls");
+    let own = app.config.authorizer.own_text();
     let in_force = match (view.state.acls(), own) {
         (Some(text), _) => InForce { source: "cluster", acls: serde_json::from_str(text).ok() },
-        // A path, or the lists themselves.
-        (None, Some(own)) => {
-            let acls = serde_json::from_str(own).unwrap_or_else(|_| Value::from(own.as_str()));
-            InForce { source: "flags", acls: Some(acls) }
-        }
+        (None, Some(text)) => InForce { source: "flags", acls: serde_json::from_str(text).ok() },
         (None, None) => InForce { source: "none", acls: None },
     };
     read::json(incoming, &in_force)
