@@ -35,17 +35,21 @@ struct CredentialFile {
 }
 
 impl Credential {
-    /// The first credential of the file that a master's arguments name with `--credentials`.
+    /// The first plain credential of the file that a master's arguments name with `--credentials`.
     ///
     /// # Errors
-    /// When that file cannot be read.
+    /// When that file cannot be read, or has only hashes.
     pub fn of_master(argv: &[String]) -> anyhow::Result<Option<Self>> {
         let Some(path) = flag(argv, "--credentials") else { return Ok(None) };
         let path = path.strip_prefix("file://").unwrap_or(path);
         let text = fs::read_to_string(path).with_context(|| format!("credentials {path}"))?;
         let file: CredentialFile =
             serde_json::from_str(&text).with_context(|| format!("credentials {path}"))?;
-        Ok(file.credentials.into_iter().next())
+        let has_any = !file.credentials.is_empty();
+        let plain = file.credentials.into_iter().find(|it| !it.secret.starts_with("$argon2"));
+        let why = "every secret is hashed; a local cluster is asked with the first one that is not";
+        anyhow::ensure!(plain.is_some() || !has_any, "credentials {path}: {why}");
+        Ok(plain)
     }
 }
 
