@@ -134,7 +134,8 @@ async fn live(mut config: Config) -> Result<(), RunError> {
     }
     let threads = Threads { calls: leader.runtime().clone(), others: Runtime::current() };
     let server = Server::start(listener, config.identities.public.clone(), service, threads);
-    let zk = zk_listener.map(|listener| zk::Server::start(listener, handle.clone()));
+    let zk_tls = config.identities.public.clone().filter(|_| config.identities.covers_zk);
+    let zk = zk_listener.map(|listener| zk::Server::start(listener, zk_tls, handle.clone()));
     tracing::info!(id = config.id.0, listen = %config.listen, "master serves");
 
     let joining = config.join.clone().map(|join| {

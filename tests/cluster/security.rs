@@ -11,6 +11,7 @@ use chaos::process::Signal;
 use chaos::wait;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::authority::{Age, Authority, Pair};
 use crate::harness::{DEADLINE, Dev, assert_success, errors, holdfast, reserved, volume};
@@ -80,6 +81,7 @@ impl Keys {
             file("master", "peer-tls-ca", ca),
             file("master", "credentials", Path::new(&self.path("credentials.json"))),
             file("master", "acls", Path::new(&self.path("acls.json"))),
+            "--master-flag=zk-tls".to_owned(),
             "--master-flag=authenticate-http".to_owned(),
             "--master-flag=authenticate-agents".to_owned(),
             "--master-flag=audit-trail-mb=8".to_owned(),
@@ -105,6 +107,20 @@ fn by(dev: &Dev, ca: &Path, (principal, secret): (&str, &str), words: &[&str]) -
     (output.status.code().unwrap(), text)
 }
 
+/// What the listener for `zk://` says of its health, asked by TLS.
+async fn zk_health(dev: &Dev, ca: &Path) -> String {
+    let argv = dev.cluster.argv(Member::Master(0));
+    let address = argv.iter().find_map(|word| word.strip_prefix("--zk-listen=")).unwrap();
+    let files = tls::Files { cert: None, key: None, ca: Some(ca.to_owned()) };
+    let trust = tls::Tls::load(files, tls::Clients::MayShow).unwrap();
+    let stream = tokio::net::TcpStream::connect(address).await.unwrap();
+    let mut stream = trust.connect(stream, tls::host(address)).await.unwrap();
+    stream.write_all(b"ruok").await.unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.unwrap();
+    answer
+}
+
 async fn until_renewed(dev: &Dev) {
     for member in dev.cluster.members() {
         // Masters have one certificate for everybody and one for their peers.
@@ -124,6 +140,7 @@ async fn life_of_a_volume_where_nobody_gets_in_unknown() {
     let dev = keys.start();
     let ca = &keys.authority.ca;
     assert!(holdfast_json(&dev, ca, &["auth", "acls"])["acls"].is_object());
+    assert_eq!(zk_health(&dev, ca).await, "imok");
     let operate = async |agent, kind, resource: Value| dev.operate(agent, kind, &[resource]).await;
     assert_eq!(operate(0, "RESERVE_RESOURCES", reserved("disk", 64.0)).await, Outcome::Accepted);
     assert_eq!(operate(0, "CREATE_VOLUMES", volume("kept", 64.0)).await, Outcome::Accepted);

@@ -391,6 +391,7 @@ impl Flags {
         put("authenticate_http_readwrite", switch(all || self.authenticate_http_readwrite));
         put("authenticate_http_frameworks", switch(all || self.authenticate_http_frameworks));
         put("authenticate_agents", switch(self.authenticate_agents));
+        put("zk_tls", switch(self.tls.zk_tls));
         put("audit_trail_mb", self.audit_trail_mb.to_string());
         put("root_submissions", switch(self.root_submissions));
         put("heartbeat_interval", flags::duration_text(self.heartbeat_interval));

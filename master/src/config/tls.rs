@@ -21,6 +21,10 @@ pub struct TlsFlags {
     /// Authority of clients' certificates: with it every agent must show one; others may
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<String>,
+    /// Let --zk-listen speak TLS too, with the certificate of --tls-cert; few of its clients can
+    #[arg(long, num_args = 0..=1, require_equals = true, requires_if("true", "tls_cert"))]
+    #[arg(default_value = "false", default_missing_value = "true")]
+    pub zk_tls: bool,
     /// Certificate of this master among its peers: with it masters speak TLS to each other
     #[arg(long, value_name = "FILE")]
     pub peer_tls_cert: Option<String>,
@@ -39,6 +43,8 @@ pub struct Identities {
     pub public: Option<Tls>,
     /// Whether agents must show a certificate.
     pub certifies_agents: bool,
+    /// Whether clients of `zk://` meet the public identity.
+    pub covers_zk: bool,
     /// Towards its peers; none without TLS.
     pub peer: Option<Tls>,
 }
@@ -53,6 +59,7 @@ impl TlsFlags {
         Ok(Identities {
             public: identity(public, given, Clients::MayShow)?,
             certifies_agents: self.tls_ca.is_some(),
+            covers_zk: self.zk_tls,
             peer: identity(peer, given_of_peers, Clients::MustShow)?,
         })
     }

@@ -3,6 +3,7 @@
 //! says. Next: `../lib.rs`.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{SinkExt, StreamExt};
 use proto::zk::{Call, Connect, Reply, Request};
 use raft::runtime::random;
+use tls::{Stream, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -43,7 +45,7 @@ const ACCEPT_REST: Duration = Duration::from_millis(100);
 /// the server is well, and whether it is read-only.
 const WORDS: [(&[u8; 4], &[u8]); 2] = [(b"ruok", b"imok"), (b"isro", b"rw")];
 
-type Frames = Framed<TcpStream, LengthDelimitedCodec>;
+type Frames = Framed<Stream, LengthDelimitedCodec>;
 
 /// A listener that is being served.
 pub(crate) struct Server {
@@ -53,9 +55,9 @@ pub(crate) struct Server {
 
 impl Server {
     /// Serves clients on `listener` until [`Server::shutdown`].
-    pub(crate) fn start(listener: TcpListener, handle: Handle) -> Self {
+    pub(crate) fn start(listener: TcpListener, tls: Option<Tls>, handle: Handle) -> Self {
         let stop = CancellationToken::new();
-        let accepting = tokio::spawn(accept(listener, handle, stop.clone()));
+        let accepting = tokio::spawn(accept(listener, tls, handle, stop.clone()));
         Self { stop, accepting }
     }
 
@@ -68,7 +70,7 @@ impl Server {
     }
 }
 
-async fn accept(listener: TcpListener, handle: Handle, stop: CancellationToken) {
+async fn accept(listener: TcpListener, tls: Option<Tls>, handle: Handle, stop: CancellationToken) {
     let (sender, leader) = watch::channel(None);
     let mut tasks = JoinSet::new();
     tasks.spawn(notice::keep(handle.clone(), sender));
@@ -82,9 +84,9 @@ async fn accept(listener: TcpListener, handle: Handle, stop: CancellationToken) 
                         tracing::debug!(%peer, "no room for another client of zk://");
                         continue;
                     };
-                    let (handle, leader) = (handle.clone(), leader.clone());
+                    let (tls, handle, leader) = (tls.clone(), handle.clone(), leader.clone());
                     tasks.spawn(async move {
-                        if let Err(error) = serve(stream, &handle, leader).await {
+                        if let Err(error) = serve((stream, peer), tls, &handle, leader).await {
                             tracing::debug!(%peer, %error, "a connection for zk:// ended");
                         }
                         drop(place);
@@ -104,17 +106,23 @@ async fn accept(listener: TcpListener, handle: Handle, stop: CancellationToken) 
 
 /// Serves a connection to its end.
 async fn serve(
-    mut stream: TcpStream,
+    (stream, peer): (TcpStream, SocketAddr),
+    tls: Option<Tls>,
     handle: &Handle,
     mut leader: watch::Receiver<Option<Leader>>,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
     line::watch(&stream)?;
+    let mut stream = match tls {
+        None => Stream::from(stream),
+        Some(tls) => tls.accept(stream, peer).await.ok_or(io::ErrorKind::ConnectionAborted)?,
+    };
     let greeting = async {
         let mut first = [0; 4];
         stream.read_exact(&mut first).await?;
         if let Some((_, answer)) = WORDS.iter().find(|(word, _)| **word == first) {
             stream.write_all(answer).await?;
+            stream.shutdown().await?;
             return Ok(None);
         }
         greet(stream, first, handle).await
@@ -154,7 +162,7 @@ async fn serve(
 /// Takes the client's first record, of which `first` was read already. None when its session is
 /// not known, which it was told.
 async fn greet(
-    stream: TcpStream,
+    stream: Stream,
     first: [u8; 4],
     handle: &Handle,
 ) -> io::Result<Option<(Frames, Admitted)>> {
