@@ -128,7 +128,7 @@ pub enum Taker {
     Tasks(FrameworkId),
     /// A framework that it is offered to, or that has just accepted it.
     Offer(FrameworkId),
-    /// Orders that the agent has not confirmed.
+    /// Orders that the agent has not confirmed, and whatever else is kept from offers.
     Orders,
     /// Other roles, for which it is reserved.
     Reservations,

@@ -100,10 +100,15 @@ async fn explain(
     }
     let (viewer, principal) = (app.viewer(incoming), incoming.principal.as_ref());
     let findings = agents.iter().map(|agent| {
-        let finding = match view.state.explain(principal, &agent.id, &operations) {
+        let mut finding = match view.state.explain(principal, &agent.id, &operations) {
             None => Finding::default(),
             Some(explained) => told(explained, &viewer)?,
         };
+        // The real call has Mesos' words for it, as if there were no such agent.
+        if !agent.is_counted() && finding.check == Some(Check::Agent.into()) {
+            finding.message = Some(format!("Agent {} takes no calls until it is back", agent.id));
+            finding.hint = Some("Bring it back, or choose another agent".to_owned());
+        }
         Ok(of_agent(view, &viewer, agent, finding))
     });
     findings.collect()
@@ -129,11 +134,17 @@ async fn permitted(
 fn told(explained: Explained, viewer: &Viewer<'_>) -> Result<Finding, Failure> {
     let Explained { rejection, reserved } = explained;
     let check = check(&rejection);
+    let lies_under_volumes =
+        matches!(rejection.root(), Rejection::Insufficient { volumes, .. } if !volumes.is_empty());
     let failure = Failure::Refused(Box::new(Refused::new(rejection, viewer)));
     let Some(check) = check else { return Err(failure) };
     let reserved = reserved.iter().filter(|resource| viewer.sees(resource));
     let reserved = reserved.map(ToString::to_string).collect();
-    Ok(Finding { reserved, ..refused(check, &failure) })
+    let mut finding = Finding { reserved, ..refused(check, &failure) };
+    if lies_under_volumes {
+        finding.hint = Some("Reserve more disk: volumes lie on the rest".to_owned());
+    }
+    Ok(finding)
 }
 
 /// Which check of an agent says this; none when it is one of the request.

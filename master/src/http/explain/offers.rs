@@ -123,7 +123,7 @@ impl Teller<'_> {
         let who = match taker {
             Taker::Tasks(framework_id) => format!("tasks of {}", self.name(framework_id)),
             Taker::Offer(framework_id) => format!("an offer to {}", self.name(framework_id)),
-            Taker::Orders => "unconfirmed operations".to_owned(),
+            Taker::Orders => "unconfirmed operations, trash, purges or lost volumes".to_owned(),
             Taker::Reservations => return None,
         };
         let part = self.texts(part);
