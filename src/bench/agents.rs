@@ -29,6 +29,9 @@ const FILES_APART: u64 = 5;
 /// hold one to each master, so that as many as the system allows would be too many.
 const SHARING: u32 = 100;
 
+/// How often the state is read in each form.
+const READS: usize = 7;
+
 /// How long any state may take to come about.
 const DEADLINE: Duration = Duration::from_secs(600);
 
@@ -178,11 +181,17 @@ impl Bench {
             ("GET_STATE as JSON", "/api/v1", Some(&call), "application/json"),
             ("GET_STATE as protobuf", "/api/v1", Some(&call), "application/x-protobuf"),
         ] {
-            let (before, begin) = (self.resident(leader)?, Instant::now());
-            let read = self.client.drain((address, path), call, accept).await;
-            let size = read.map_err(|error| format!("{name}: {error}"))? >> 20;
-            let (took, more) = (begin.elapsed(), self.resident(leader)?.saturating_sub(before));
-            say(&format!("{name}: {size} MiB in {took:.2?}, {more} KiB more resident after it"))?;
+            let before = self.resident(leader)?;
+            let (mut times, mut size, mut more) = (Vec::new(), 0, 0);
+            for _ in 0..READS {
+                let begin = Instant::now();
+                let read = self.client.drain((address, path), call, accept).await;
+                size = read.map_err(|error| format!("{name}: {error}"))? >> 20;
+                times.push(begin.elapsed());
+                more = more.max(self.resident(leader)?.saturating_sub(before));
+            }
+            times.sort_unstable();
+            say(&format!("{name}: {size} MiB, {}; up to {more} KiB more", spread(&times)))?;
         }
         Ok(())
     }
