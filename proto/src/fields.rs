@@ -4,7 +4,7 @@
 use bytes::Buf;
 use prost::DecodeError;
 use prost::encoding::{
-    DecodeContext, WireType, decode_key, decode_varint, encode_varint, skip_field,
+    DecodeContext, WireType, decode_key, decode_varint, encode_varint, key_len, skip_field,
 };
 
 /// The payload of one field.
@@ -108,6 +108,18 @@ fn put_long_length(length: usize, place: usize, out: &mut Vec<u8>) {
 pub(crate) fn put_delimited(number: u32, payload: &[u8], out: &mut Vec<u8>) {
     put_key(number, WireType::LengthDelimited, out);
     put_number(payload.len() as u64, out);
+    out.extend_from_slice(payload);
+}
+
+/// The same inside messages that have nothing else: `path` has their fields, the outermost first.
+#[inline(always)]
+pub(crate) fn put_within(path: &[u32], payload: &[u8], out: &mut Vec<u8>) {
+    let framed =
+        |length, number: &u32| key_len(*number) + prost::length_delimiter_len(length) + length;
+    for (depth, number) in path.iter().enumerate() {
+        put_key(*number, WireType::LengthDelimited, out);
+        put_number(path[depth + 1..].iter().rfold(payload.len(), framed) as u64, out);
+    }
     out.extend_from_slice(payload);
 }
 

@@ -2,19 +2,23 @@
 //! pen names the fields in the order of their numbers; then the bytes are those of prost and of
 //! `json.rs`. Must not know any message. Next: `convert/shown.rs`.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use prost::Name;
 use prost::encoding::{btree_map, message, string};
 
-use crate::fields::{put_delimited, put_fixed64, put_nested, put_varint};
+use crate::fields::{put_delimited, put_fixed64, put_nested, put_varint, put_within};
 use crate::json::{self, scalar};
 
 /// The number of a field and its name.
 pub(crate) type Field = (u32, &'static str);
 
+/// Room for the longest name with what stands around it in JSON.
+const KEY_BYTES_MAX: usize = 48;
+
 /// What writes the fields of one message. Its methods are inlined, so that names are constants.
-pub(crate) trait Pen: Sized {
+pub(crate) trait Pen: AsMut<Vec<u8>> + Sized {
     fn text(&mut self, field: Field, text: &str);
     fn bytes(&mut self, field: Field, bytes: &[u8]);
     fn double(&mut self, field: Field, number: f64);
@@ -22,6 +26,8 @@ pub(crate) trait Pen: Sized {
     fn flag(&mut self, field: Field, flag: bool);
     fn enumerator(&mut self, field: Field, value: (i32, &'static str));
     fn message(&mut self, field: Field, write: impl FnOnce(&mut Self));
+    /// A message whose only field is a text.
+    fn id(&mut self, field: Field, id: Option<&str>);
     /// A list of messages.
     fn list<T>(
         &mut self,
@@ -43,12 +49,15 @@ pub(crate) trait Pen: Sized {
         }
     }
 
-    /// A message whose only field is a text.
+    /// Fields that several messages have in common: the first one writes them, the others copy.
     #[inline(always)]
-    fn id(&mut self, field: Field, id: Option<&str>) {
-        if let Some(id) = id {
-            self.message(field, |pen| pen.text((1, "value"), id));
+    fn common(&mut self, written: &OnceCell<Vec<u8>>, write: impl FnOnce(&mut Self)) {
+        if let Some(written) = written.get() {
+            return self.as_mut().extend_from_slice(written);
         }
+        let begin = self.as_mut().len();
+        write(self);
+        written.get_or_init(|| self.as_mut()[begin..].to_vec());
     }
 }
 
@@ -91,6 +100,12 @@ impl Pen for Wire {
         put_nested(field.0, self, write);
     }
     #[inline(always)]
+    fn id(&mut self, field: Field, id: Option<&str>) {
+        if let Some(id) = id {
+            put_within(&[field.0, 1], id.as_bytes(), &mut self.0);
+        }
+    }
+    #[inline(always)]
     fn list<T>(
         &mut self,
         field: Field,
@@ -122,9 +137,45 @@ impl Pen for Wire {
 }
 
 /// Appends JSON. Every value is followed by a comma, which a closing bracket replaces.
-pub(crate) struct Json(pub(crate) Vec<u8>);
+pub(crate) struct Json(Vec<u8>);
+
+impl AsMut<Vec<u8>> for Json {
+    fn as_mut(&mut self) -> &mut Vec<u8> {
+        &mut self.0
+    }
+}
 
 impl Json {
+    /// Appends what `write` writes, without its last comma.
+    pub(crate) fn append(out: &mut Vec<u8>, write: impl FnOnce(&mut Self)) {
+        let (begin, mut pen) = (out.len(), Self(std::mem::take(out)));
+        write(&mut pen);
+        *out = pen.0;
+        if out.len() > begin {
+            out.pop();
+        }
+    }
+
+    /// A member that is no message.
+    pub(crate) fn value(&mut self, field: Field, value: &impl serde::Serialize) {
+        self.member(field, |out| scalar::plain(value, out));
+    }
+
+    /// A list of objects that stands there also when it is empty.
+    #[inline(always)]
+    pub(crate) fn array<T>(
+        &mut self,
+        field: Field,
+        elements: impl IntoIterator<Item = T>,
+        write: impl Fn(T, &mut Self),
+    ) {
+        self.key(field, b"[");
+        for element in elements {
+            self.object(|pen| write(element, pen));
+        }
+        self.close(b']');
+    }
+
     /// An object and its comma.
     #[inline(always)]
     pub(crate) fn object(&mut self, write: impl FnOnce(&mut Self)) {
@@ -133,17 +184,19 @@ impl Json {
         self.close(b'}');
     }
 
+    /// A key and how its value begins. Both are constants, and so become one.
     #[inline(always)]
-    fn key(&mut self, (_, name): Field) {
-        self.0.reserve(name.len() + 3);
-        self.0.push(b'"');
-        self.0.extend_from_slice(name.as_bytes());
-        self.0.extend_from_slice(b"\":");
+    fn key(&mut self, (_, name): Field, opening: &[u8]) {
+        let (mut key, colon) = ([b'"'; KEY_BYTES_MAX], name.len() + 2);
+        key[1..=name.len()].copy_from_slice(name.as_bytes());
+        key[colon] = b':';
+        key[colon + 1..][..opening.len()].copy_from_slice(opening);
+        self.0.extend_from_slice(&key[..=colon + opening.len()]);
     }
 
     #[inline(always)]
     fn member(&mut self, field: Field, print: impl FnOnce(&mut Vec<u8>)) {
-        self.key(field);
+        self.key(field, b"");
         print(&mut self.0);
         self.0.push(b',');
     }
@@ -178,12 +231,23 @@ impl Pen for Json {
     }
     #[inline(always)]
     fn enumerator(&mut self, field: Field, (_, name): (i32, &'static str)) {
-        self.member(field, |out| scalar::quoted(name.as_bytes(), out));
+        self.key(field, b"\"");
+        self.0.extend_from_slice(name.as_bytes());
+        self.0.extend_from_slice(b"\",");
     }
     #[inline(always)]
     fn message(&mut self, field: Field, write: impl FnOnce(&mut Self)) {
-        self.key(field);
-        self.object(write);
+        self.key(field, b"{");
+        write(self);
+        self.close(b'}');
+    }
+    #[inline(always)]
+    fn id(&mut self, field: Field, id: Option<&str>) {
+        if let Some(id) = id {
+            self.key(field, br#"{"value":"#);
+            scalar::text(id.as_bytes(), &mut self.0);
+            self.0.extend_from_slice(b"},");
+        }
     }
     #[inline(always)]
     fn list<T>(
@@ -194,12 +258,7 @@ impl Pen for Json {
     ) {
         let mut elements = elements.into_iter().peekable();
         if elements.peek().is_some() {
-            self.key(field);
-            self.0.push(b'[');
-            for element in elements {
-                self.object(|pen| write(element, pen));
-            }
-            self.close(b']');
+            self.array(field, elements, write);
         }
     }
     fn built_list(&mut self, field: Field, messages: &[impl Name]) {

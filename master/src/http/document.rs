@@ -70,6 +70,16 @@ impl Document {
         }
     }
 
+    /// Adds what was put together apart.
+    pub(super) fn append(&mut self, rest: Self) {
+        if !rest.full.is_empty() {
+            self.full.push(std::mem::take(&mut self.last));
+            self.full.extend(rest.full);
+            self.elements = 0;
+        }
+        self.part(rest.elements, |out| rest.last.into_iter().for_each(|part| part(out)));
+    }
+
     /// How many elements it has at least.
     pub(super) const fn elements(&self) -> usize {
         self.full.len() * PIECE_ELEMENTS + self.elements

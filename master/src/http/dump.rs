@@ -14,7 +14,7 @@ use proto::mesos::v1::master::{Event, Response as Message, response::Type};
 
 use super::answers::{agents, frameworks};
 use super::document::{Document, Joined};
-use super::lists::Tasks;
+use super::lists::{Tasks, side_by_side};
 use super::picture::Source;
 use super::usage::Usage;
 
@@ -43,10 +43,14 @@ pub(super) fn state(source: &Arc<Source>, media: Media) -> Document {
     });
     let mut dump = Dump::begin(source, media, &Message { get_state, ..of(Type::GetState) });
     dump.in_json(r#"{"type":"GET_STATE","get_state":{"get_tasks":"#);
-    dump.tasks(&[number::GET_STATE, number::TASKS_OF_STATE]);
-    dump.whole(number::GET_STATE, Dump::executors_and_frameworks);
-    dump.in_json(r#","get_agents":"#);
-    dump.agents(&[number::GET_STATE, number::AGENTS_OF_STATE]);
+    let mut rest = dump.apart();
+    let tasks = || dump.tasks(&[number::GET_STATE, number::TASKS_OF_STATE]);
+    side_by_side(source, tasks, || {
+        rest.whole(number::GET_STATE, Dump::executors_and_frameworks);
+        rest.in_json(r#","get_agents":"#);
+        rest.agents(&[number::GET_STATE, number::AGENTS_OF_STATE]);
+    });
+    dump.document.append(rest.document);
     dump.in_json("}}");
     dump.document
 }
@@ -113,6 +117,10 @@ impl<'a> Dump<'a> {
         Self { source, media, document }
     }
 
+    fn apart(&self) -> Self {
+        Self { document: Document::default(), ..*self }
+    }
+
     fn in_json(&mut self, text: impl Into<Bytes>) {
         if self.media == Media::Json {
             self.document.text(text);
@@ -131,7 +139,7 @@ impl<'a> Dump<'a> {
         if self.media == Media::Json {
             return write(self);
         }
-        let mut member = Self { document: Document::default(), ..*self };
+        let mut member = self.apart();
         write(&mut member);
         self.document.part(member.document.elements(), move |out| {
             prost::encoding::bytes::encode(number, &member.document.whole(), out);
@@ -172,25 +180,22 @@ impl<'a> Dump<'a> {
         self.in_json("]}");
     }
 
-    /// These two members of `GetState`, in one part.
+    /// These two members of `GetState`.
     fn executors_and_frameworks(&mut self) {
-        let (source, media) = (Arc::clone(self.source), self.media);
-        self.document.part(1, move |out| {
-            let (picture, usage) = (source.picture(), Usage::of(&source.view.state));
-            let executors = frameworks::get_executors(&picture, &usage);
-            let frameworks = frameworks::get(&picture, &usage);
-            match media {
-                Media::Json => {
-                    out.extend(br#","get_executors":"#);
-                    out.extend(encode_response(&executors));
-                    out.extend(br#","get_frameworks":"#);
-                    out.extend(encode_response(&frameworks));
-                }
-                Media::Protobuf => {
-                    let (get_executors, get_frameworks) = (Some(executors), Some(frameworks));
-                    GetState { get_executors, get_frameworks, ..GetState::default() }
-                        .encode_raw(out);
-                }
+        let (picture, usage) = (self.source.picture(), Usage::of(&self.source.view.state));
+        let executors = frameworks::get_executors(&picture, &usage);
+        let frameworks = frameworks::get(&picture, &usage);
+        let (media, elements) = (self.media, executors.executors.len());
+        self.document.part(elements, move |out| match media {
+            Media::Json => {
+                out.extend(br#","get_executors":"#);
+                out.extend(encode_response(&executors));
+                out.extend(br#","get_frameworks":"#);
+                out.extend(encode_response(&frameworks));
+            }
+            Media::Protobuf => {
+                let (get_executors, get_frameworks) = (Some(executors), Some(frameworks));
+                GetState { get_executors, get_frameworks, ..GetState::default() }.encode_raw(out);
             }
         });
     }

@@ -16,6 +16,23 @@ use crate::state::{Agent, Framework, Task};
 const PART_ELEMENTS: usize = 64;
 /// An agent is about as much work as so many tasks.
 const AGENT_WEIGHT: usize = 4;
+/// Agents from which on a thread costs less than a walk over them.
+const MANY_AGENTS: usize = 500;
+
+/// Settles two halves of a document, those of a large cluster at the same time.
+pub(super) fn side_by_side<A, B: Send>(
+    source: &Source,
+    one: impl FnOnce() -> A,
+    other: impl FnOnce() -> B + Send,
+) -> (A, B) {
+    if source.view.state.agents().nth(MANY_AGENTS).is_none() {
+        return (one(), other());
+    }
+    std::thread::scope(|scope| {
+        let other = scope.spawn(other);
+        (one(), other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}
 
 /// Tasks by the list that they stand in.
 #[derive(Default)]

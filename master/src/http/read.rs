@@ -3,7 +3,7 @@
 //! order: this file, `read/slaves.rs`, `read/frameworks.rs`, `read/tasks.rs`, `read/overview.rs`
 //! (`/state-summary`), `read/state.rs`. Next: `extension.rs`.
 
-mod frameworks;
+pub(super) mod frameworks;
 mod overview;
 mod slaves;
 mod state;

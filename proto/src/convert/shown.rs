@@ -17,7 +17,11 @@ pub use self::given::GivenTask;
 pub use self::summary::{Amount, Summary};
 pub use self::task::ShownTask;
 use super::status::time_info;
+use crate::fields::put_within;
 use crate::pen::{Field, Json, Pen, Wire};
+
+/// Room for the wire form of most elements.
+const USUAL_BYTES: usize = 512;
 
 /// How some elements of a list are written.
 #[derive(Debug, Clone, Copy)]
@@ -38,7 +42,7 @@ trait Shown: Sized {
     fn write(&self, pen: &mut impl Pen);
 
     fn build<M: Message + Default>(&self) -> M {
-        let mut pen = Wire(Vec::new());
+        let mut pen = Wire(Vec::with_capacity(USUAL_BYTES));
         self.write(&mut pen);
         M::decode(pen.0.as_slice()).expect("it was written as such a message")
     }
@@ -46,30 +50,15 @@ trait Shown: Sized {
 
 impl Listed<'_> {
     fn append(self, elements: &[impl Shown], out: &mut Vec<u8>) {
-        let so_far = std::mem::take(out);
-        *out = match self {
-            Self::Json => {
-                let mut pen = Json(so_far);
-                for element in elements {
-                    pen.object(|pen| element.write(pen));
-                }
-                pen.0.pop_if(|_comma| !elements.is_empty());
-                pen.0
-            }
+        match self {
+            Self::Json => Json::append(out, |pen| {
+                elements.iter().for_each(|element| pen.object(|pen| element.write(pen)));
+            }),
             Self::Wire { within, list } => {
-                let mut pen = Wire(so_far);
-                write_within(within, list, elements, &mut pen);
-                pen.0
+                let mut pen = Wire(Vec::with_capacity(USUAL_BYTES * elements.len()));
+                pen.list((list, ""), elements, Shown::write);
+                put_within(within, &pen.0, out);
             }
-        };
-    }
-}
-
-fn write_within(within: &[u32], list: u32, elements: &[impl Shown], pen: &mut Wire) {
-    match within {
-        [] => pen.list((list, ""), elements, Shown::write),
-        [outer, inner @ ..] => {
-            pen.message((*outer, ""), |pen| write_within(inner, list, elements, pen));
         }
     }
 }

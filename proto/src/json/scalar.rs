@@ -17,9 +17,16 @@ pub(crate) fn double(number: f64, out: &mut Vec<u8>) {
 
 /// In pure ASCII: clients exist that count characters where a record's length counts bytes.
 pub(crate) fn text(text: &[u8], out: &mut Vec<u8>) {
-    // Without an early end, so that many bytes are looked at at once.
+    // Without an early end, so that sixteen bytes are looked at at once.
     let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\');
-    match text.iter().fold(true, |so_far, byte| so_far & is_plain(*byte)) {
+    let are_plain = |bytes: &[u8]| bytes.iter().fold(true, |so_far, byte| so_far & is_plain(*byte));
+    let is_all_plain = match text.last_chunk::<16>() {
+        Some(last) => {
+            are_plain(last) && text.as_chunks::<16>().0.iter().all(|some| are_plain(some))
+        }
+        None => are_plain(text),
+    };
+    match is_all_plain {
         true => quoted(text, out),
         false => escaped(std::str::from_utf8(text).expect("a text is UTF-8"), out),
     }

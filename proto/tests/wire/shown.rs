@@ -46,12 +46,13 @@ fn assert_shown_as(expected: &v1::Task, info: &[u8], resources: &[Resource]) {
     };
     assert_eq!(shown.message(), *expected);
     let (mut written, mut printed) = (Vec::new(), Vec::new());
-    ShownTask::append_all(&[shown], Listed::Wire { within: &[], list: 2 }, &mut written);
-    ShownTask::append_all(&[shown], Listed::Json, &mut printed);
+    ShownTask::append_all(&[shown; 2], Listed::Wire { within: &[], list: 2 }, &mut written);
+    ShownTask::append_all(&[shown; 2], Listed::Json, &mut printed);
     let list =
-        v1::master::response::GetTasks { tasks: vec![expected.clone()], ..Default::default() };
+        v1::master::response::GetTasks { tasks: vec![expected.clone(); 2], ..Default::default() };
     assert_eq!(written, list.encode_to_vec());
-    assert_eq!(String::from_utf8(printed), String::from_utf8(json::encode(expected)));
+    let twice = [json::encode(expected), json::encode(expected)].join(&b',');
+    assert_eq!(String::from_utf8(printed), String::from_utf8(twice));
 }
 
 #[test]

@@ -1,69 +1,64 @@
 //! `/frameworks` (spec §6.2): all frameworks, or the one with an id. Next: `tasks.rs`.
 
 use axum::response::Response;
-use serde::Serialize;
+use proto::convert::shown::unversioned::append_tasks;
 
-use super::json;
+use super::{document, open_object};
+use crate::http::document::{Document, Joined};
 use crate::http::error::Failure;
 use crate::http::incoming::Incoming;
+use crate::http::lists::Tasks;
 use crate::http::picture::Picture;
 use crate::http::shapes::framework::{FrameworkShape, Standing};
-use crate::http::shapes::lazily;
 use crate::http::usage::Usage;
-
-/// The body.
-#[derive(Serialize)]
-struct Frameworks<L: Serialize, C: Serialize> {
-    frameworks: L,
-    completed_frameworks: C,
-    unregistered_frameworks: [(); 0],
-}
 
 pub(in crate::http) fn frameworks(
     picture: &Picture<'_>,
     incoming: &Incoming,
 ) -> Result<Response, Failure> {
-    let query = incoming.query()?;
-    let usage = Usage::of(&picture.view.state);
-    let wanted = query.get("framework_id").map(String::as_str);
-    let body = Frameworks {
-        frameworks: live(picture, &usage, wanted),
-        completed_frameworks: completed(picture, &usage, wanted),
-        unregistered_frameworks: [],
-    };
-    json(incoming, &body)
-}
-
-/// Those on record, for whoever prints them.
-pub(super) fn live<'a>(
-    picture: &Picture<'a>,
-    usage: &Usage<'a>,
-    wanted: Option<&str>,
-) -> impl Serialize {
-    lazily(move || {
-        picture
-            .frameworks()
-            .filter(move |framework| wanted.is_none_or(|id| framework.id.as_str() == id))
-            .map(move |framework| FrameworkShape {
-                picture: *picture,
-                usage,
-                framework,
-                standing: Standing::Live,
-            })
+    let wanted = incoming.query()?.get("framework_id").map(String::as_str);
+    document(incoming, |document| {
+        document.text("{");
+        document.append(lists(picture, wanted)?);
+        document.text("}");
+        Ok(())
     })
 }
 
-/// The last removed ones.
-pub(super) fn completed<'a>(
-    picture: &Picture<'a>,
-    usage: &Usage<'a>,
-    wanted: Option<&str>,
-) -> impl Serialize {
-    lazily(move || {
-        let standing = Standing::Completed;
-        picture
-            .completed_frameworks()
-            .filter(move |framework| wanted.is_none_or(|id| framework.id.as_str() == id))
-            .map(move |framework| FrameworkShape { picture: *picture, usage, framework, standing })
-    })
+/// The lists of frameworks that `/state` has too.
+pub(in crate::http) fn lists(picture: &Picture<'_>, id: Option<&str>) -> Result<Document, Failure> {
+    let (mut document, usage) = (Document::default(), &Usage::of(&picture.view.state));
+    let live: Vec<_> = picture.frameworks().collect();
+    let completed = picture.completed_frameworks().collect();
+    for (begin, standing, mut all) in [
+        (r#""frameworks":["#, Standing::Live, live),
+        (r#"],"completed_frameworks":["#, Standing::Completed, completed),
+    ] {
+        document.text(begin);
+        all.retain(|framework| id.is_none_or(|id| framework.id.as_str() == id));
+        for (place, framework) in all.into_iter().enumerate() {
+            if place > 0 {
+                document.text(",");
+            }
+            add(&mut document, &FrameworkShape { picture: *picture, usage, framework, standing })?;
+        }
+    }
+    document.text(r#"],"unregistered_frameworks":[]"#);
+    Ok(document)
+}
+
+/// A framework with its tasks, of which there may be very many.
+fn add(document: &mut Document, shape: &FrameworkShape<'_>) -> Result<(), Failure> {
+    document.text(open_object(shape)?);
+    let tasks = Tasks::of(&shape.picture, shape.framework);
+    for (begin, list) in [
+        (r#","tasks":["#, tasks.reachable),
+        (r#"],"unreachable_tasks":["#, tasks.unreachable),
+        (r#"],"completed_tasks":["#, tasks.completed),
+    ] {
+        document.text(begin);
+        document.tasks(list, Joined::ByCommas, append_tasks);
+    }
+    document.text("]}");
+    Ok(())
 }

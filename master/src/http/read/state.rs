@@ -5,24 +5,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::response::Response;
-use proto::convert::shown::unversioned::TaskShape;
 use serde::Serialize;
 
-use super::{document, open_object, slaves};
+use super::{document, frameworks, open_object, slaves};
 use crate::http::App;
 use crate::http::about::{self, Version};
-use crate::http::document::{Document, Joined};
 use crate::http::error::Failure;
 use crate::http::incoming::Incoming;
-use crate::http::lists::Tasks;
+use crate::http::lists::side_by_side;
 use crate::http::picture::{Picture, Source};
 use crate::http::redirect::Standing as Leading;
-use crate::http::shapes::framework::{FrameworkShape, Standing};
 use crate::http::shapes::{self, Detail};
-use crate::http::usage::Usage;
 use crate::leader::View;
 use crate::metrics;
-use crate::state::Framework;
 
 /// Everything that is no list.
 #[derive(Serialize)]
@@ -81,17 +76,17 @@ pub(in crate::http) fn state(
     incoming: &Incoming,
 ) -> Result<Response, Failure> {
     let picture = source.picture();
-    let head = open_object(&head(app, &picture))?;
-    let usage = Usage::of(&picture.view.state);
     document(incoming, |document| {
-        document.text(head);
-        document.text(",");
-        slaves::lists(document, source, None, Detail::Summaries);
-        document.text(r#","frameworks":["#);
-        frameworks(document, &picture, &usage, Standing::Live)?;
-        document.text(r#"],"completed_frameworks":["#);
-        frameworks(document, &picture, &usage, Standing::Completed)?;
-        document.text(r#"],"orphan_tasks":[],"unregistered_frameworks":[]}"#);
+        let begin = || -> Result<(), Failure> {
+            document.text(open_object(&head(app, &picture))?);
+            document.text(",");
+            slaves::lists(document, source, None, Detail::Summaries);
+            document.text(",");
+            Ok(())
+        };
+        let (begun, rest) = side_by_side(source, begin, || frameworks::lists(&picture, None));
+        document.append(begun.and(rest)?);
+        document.text(r#","orphan_tasks":[]}"#);
         Ok(())
     })
 }
@@ -117,35 +112,4 @@ fn head<'a>(app: &'a App, picture: &Picture<'a>) -> Head<'a> {
         unreachable_slaves: metrics::number(view.state.unreachable_agents().count()),
         flags: picture.viewer.sees_flags().then_some(&app.config.flags),
     }
-}
-
-/// Frameworks with their tasks, of which there may be very many.
-fn frameworks(
-    document: &mut Document,
-    picture: &Picture<'_>,
-    usage: &Usage<'_>,
-    standing: Standing,
-) -> Result<(), Failure> {
-    let frameworks: Vec<&Framework> = match standing {
-        Standing::Live => picture.frameworks().collect(),
-        Standing::Completed => picture.completed_frameworks().collect(),
-    };
-    for (place, framework) in frameworks.into_iter().enumerate() {
-        if place > 0 {
-            document.text(",");
-        }
-        let shape = FrameworkShape { picture: *picture, usage, framework, standing };
-        document.text(open_object(&shape.without_tasks())?);
-        let tasks = Tasks::of(picture, framework);
-        for (begin, list) in [
-            (r#","tasks":["#, tasks.reachable),
-            (r#"],"unreachable_tasks":["#, tasks.unreachable),
-            (r#"],"completed_tasks":["#, tasks.completed),
-        ] {
-            document.text(begin);
-            document.tasks(list, Joined::ByCommas, TaskShape::append_all);
-        }
-        document.text("]}");
-    }
-    Ok(())
 }

@@ -4,25 +4,18 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
+use proto::convert::shown::unversioned::append_tasks;
 use resources::time::Timestamp;
-use serde::Serialize;
 
-use super::json;
+use super::document;
+use crate::http::answers::tasks::shown;
 use crate::http::error::Failure;
 use crate::http::incoming::Incoming;
 use crate::http::picture::Picture;
-use crate::http::shapes::lazily;
-use crate::http::shapes::task;
 use crate::state::tasks::Task;
 
 /// Tasks on a page where the client does not say.
 const LIMIT_DEFAULT: usize = 100;
-
-/// The body.
-#[derive(Serialize)]
-struct Tasks<T: Serialize> {
-    tasks: T,
-}
 
 pub(in crate::http) fn tasks(
     picture: &Picture<'_>,
@@ -30,7 +23,13 @@ pub(in crate::http) fn tasks(
 ) -> Result<Response, Failure> {
     let page = Page::of(incoming.query()?);
     let tasks = page.of_these(all(picture));
-    json(incoming, &Tasks { tasks: lazily(|| tasks.iter().map(|task| task::shape(task))) })
+    let mut printed = br#"{"tasks":["#.to_vec();
+    append_tasks(&tasks.into_iter().map(shown).collect::<Vec<_>>(), &mut printed);
+    document(incoming, |document| {
+        document.text(printed);
+        document.text("]}");
+        Ok(())
+    })
 }
 
 /// Every task on record.

@@ -8,9 +8,8 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
 use super::executor::ExecutorShape;
-use super::task;
 use super::{Summary, given, lazily, seconds};
-use crate::http::picture::{Picture, Reach};
+use crate::http::picture::Picture;
 use crate::http::usage::Usage;
 use crate::leader::scheduler::Offer;
 use crate::state::frameworks::Framework;
@@ -24,7 +23,7 @@ pub(crate) enum Standing {
     Completed,
 }
 
-/// A framework in full.
+/// A framework in full, but for its tasks.
 #[derive(Clone, Copy)]
 pub(crate) struct FrameworkShape<'a> {
     pub(crate) picture: Picture<'a>,
@@ -37,30 +36,12 @@ impl Serialize for FrameworkShape<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         self.head(&mut map)?;
-        self.lists(&mut map)?;
         self.further(&mut map)?;
         map.end()
     }
 }
 
-/// The same without its tasks.
-pub(crate) struct WithoutTasks<'a>(FrameworkShape<'a>);
-
-impl Serialize for WithoutTasks<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(None)?;
-        self.0.head(&mut map)?;
-        self.0.further(&mut map)?;
-        map.end()
-    }
-}
-
 impl<'a> FrameworkShape<'a> {
-    /// For whoever prints its tasks beside it.
-    pub(crate) const fn without_tasks(self) -> WithoutTasks<'a> {
-        WithoutTasks(self)
-    }
-
     fn head<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
         let offered = self.brief(map)?;
         self.facts(map)?;
@@ -127,15 +108,6 @@ impl<'a> FrameworkShape<'a> {
             map.serialize_entry("offer_constraints", &given::json(&constraints))?;
         }
         Ok(())
-    }
-
-    fn lists<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
-        let (picture, framework) = (&self.picture, self.framework);
-        let tasks = |reach| lazily(move || picture.tasks(framework, reach).map(task::shape));
-        map.serialize_entry("tasks", &tasks(Reach::Reachable))?;
-        map.serialize_entry("unreachable_tasks", &tasks(Reach::Unreachable))?;
-        let completed = || picture.completed_tasks(framework).map(task::shape);
-        map.serialize_entry("completed_tasks", &lazily(completed))
     }
 
     fn further<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {

@@ -1,11 +1,10 @@
 //! What frameworks said of themselves, their tasks and executors, read back from the messages
 //! as they came: nobody else looks at it. Pure. Must not know an answer's form. Next: `task.rs`.
 
-use prost::Message as _;
+use prost::{Message as _, Name};
 use proto::convert::shown::GivenTask;
 use proto::mesos::v1;
-
-pub(super) use proto::convert::shown::unversioned::{json, labels};
+use serde_json::Value;
 
 use crate::state::frameworks::Framework;
 use crate::state::tasks::{Executor, Task};
@@ -29,4 +28,14 @@ pub(crate) fn framework(framework: &Framework) -> v1::FrameworkInfo {
 pub(crate) fn constraints(framework: &Framework) -> Option<v1::scheduler::OfferConstraints> {
     let given = framework.constraints.as_bytes();
     (!given.is_empty()).then(|| v1::scheduler::OfferConstraints::decode(given).ok())?
+}
+
+/// A message as a JSON value with Mesos' rules.
+pub(super) fn json<M: Name>(message: &M) -> Value {
+    serde_json::from_slice(&proto::json::encode(message)).unwrap_or_default()
+}
+
+/// Labels as the list that the unversioned endpoints print.
+pub(super) fn labels(labels: &v1::Labels) -> Vec<Value> {
+    labels.labels.iter().map(json).collect()
 }

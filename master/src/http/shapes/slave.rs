@@ -42,7 +42,7 @@ pub(crate) struct Slave<'a> {
     used_resources: Summary<'a>,
     offered_resources: Summary<'static>,
     reserved_resources: BTreeMap<String, Summary<'static>>,
-    unreserved_resources: Summary<'static>,
+    unreserved_resources: Summary<'a>,
     resource_version: u64,
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     full: Option<Full>,
@@ -100,7 +100,6 @@ impl<'a> Slave<'a> {
         let total = &agent.total;
         let mut reserved = total.reservations();
         reserved.retain(|role, _| viewer.sees_role(role.as_str()));
-        let unreserved = total.unreserved();
         let summary = |resources: &Resources| Summary::of(resources.iter()).into_owned();
         Self {
             id: &agent.id,
@@ -127,7 +126,7 @@ impl<'a> Slave<'a> {
                 .iter()
                 .map(|(role, resources)| (role.to_string(), summary(resources)))
                 .collect(),
-            unreserved_resources: summary(&unreserved),
+            unreserved_resources: Summary::of(total.iter().filter(|it| !it.is_reserved())),
             resource_version: agent.resource_version,
             full: (detail == Detail::Full).then(|| Full {
                 reserved_resources_full: reserved
@@ -135,7 +134,7 @@ impl<'a> Slave<'a> {
                     .map(|(role, resources)| (role.to_string(), forms(&viewer.visible(resources))))
                     .filter(|(_, visible)| !visible.is_empty())
                     .collect(),
-                unreserved_resources_full: forms(&unreserved),
+                unreserved_resources_full: forms(&total.unreserved()),
                 used_resources_full: forms(&viewer.visible(&usage::allocated(agent))),
                 offered_resources_full: forms(
                     &viewer.visible(&picture.offers.allocated_on(&agent.id)),

@@ -1,16 +1,9 @@
-//! Tasks as the unversioned endpoints show and count them (spec §6.2). Pure. Next: `executor.rs`.
+//! Tasks as the unversioned endpoints count them (spec §6.2). Pure. Next: `executor.rs`.
 
-use proto::convert::shown::unversioned::TaskShape;
 use resources::task::TaskState;
 use serde::Serialize;
 
-use crate::http::answers::tasks::shown;
 use crate::state::tasks::Task;
-
-/// A task of `/tasks` and `/frameworks`.
-pub(crate) fn shape(task: &Task) -> TaskShape<'_> {
-    TaskShape::of(&shown(task))
-}
 
 /// States that `/state-summary` counts, in Mesos' order.
 pub(crate) const COUNTED: [TaskState; 10] = [

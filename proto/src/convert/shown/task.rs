@@ -1,5 +1,7 @@
 //! `mesos.v1.Task`. Next: `given.rs`.
 
+use std::cell::OnceCell;
+
 use resources::form::Format;
 use resources::id::{AgentId, ExecutorId, FrameworkId, TaskId};
 use resources::resource::Resource;
@@ -41,13 +43,25 @@ impl ShownTask<'_> {
     /// The message, for who needs few of them.
     #[must_use]
     pub fn message(&self) -> v1::Task {
-        self.build()
+        Sibling(self, &OnceCell::new()).build()
     }
 
     /// Appends these. A few dozen at a time go fastest.
     pub fn append_all(tasks: &[Self], listed: Listed<'_>, out: &mut Vec<u8>) {
         Self::fetch(tasks);
-        listed.append(tasks, out);
+        let families: Vec<_> = Self::families(tasks).map(|all| (all, OnceCell::new())).collect();
+        let mut siblings = Vec::with_capacity(tasks.len());
+        for (family, resources) in &families {
+            siblings.extend(family.iter().map(|task| Sibling(task, resources)));
+        }
+        listed.append(&siblings, out);
+    }
+
+    /// Neighbours that share one list of resources, as the instances of a service do.
+    pub(super) fn families(tasks: &[Self]) -> impl Iterator<Item = &[Self]> {
+        tasks.chunk_by(|one, next| {
+            std::ptr::eq(one.resources, next.resources) && one.role == next.role
+        })
     }
 
     /// Brings them into the processor's cache. The parts of a task lie far apart; who writes them
@@ -63,32 +77,38 @@ impl ShownTask<'_> {
             let rest = (status.message.is_some(), status.state, status.at, status.uuid);
             std::hint::black_box((ids, rest, status.executor_id.is_some()));
         }
-        for resource in tasks.iter().flat_map(|task| task.resources) {
+        for resource in Self::families(tasks).flat_map(|family| family[0].resources) {
             let rest = (resource.reservations.len(), resource.shared, resource.disk.is_some());
             std::hint::black_box((resource.name.len(), resource.value.kind(), rest));
         }
     }
 }
 
-impl Shown for ShownTask<'_> {
+/// A task, and how the resources of its family were written.
+struct Sibling<'a>(&'a ShownTask<'a>, &'a OnceCell<Vec<u8>>);
+
+impl Shown for Sibling<'_> {
     fn write(&self, pen: &mut impl Pen) {
-        pen.text((1, "name"), self.name);
-        pen.id((2, "task_id"), Some(self.task_id.as_str()));
-        pen.id((3, "framework_id"), Some(self.framework_id.as_str()));
-        pen.id((4, "executor_id"), self.executor_id.map(ExecutorId::as_str));
-        pen.id((5, "agent_id"), Some(self.agent_id.as_str()));
-        pen.enumerator((6, "state"), state(self.state));
-        pen.list((7, "resources"), self.resources, |resource, pen| {
-            resource::write(resource, Some(self.role), Format::Post, pen);
+        let Self(task, resources) = self;
+        pen.text((1, "name"), task.name);
+        pen.id((2, "task_id"), Some(task.task_id.as_str()));
+        pen.id((3, "framework_id"), Some(task.framework_id.as_str()));
+        pen.id((4, "executor_id"), task.executor_id.map(ExecutorId::as_str));
+        pen.id((5, "agent_id"), Some(task.agent_id.as_str()));
+        pen.enumerator((6, "state"), state(task.state));
+        pen.common(resources, |pen| {
+            pen.list((7, "resources"), task.resources, |resource, pen| {
+                resource::write(resource, Some(task.role), Format::Post, pen);
+            });
         });
-        if let Some(status) = self.status {
+        if let Some(status) = task.status {
             pen.list((8, "statuses"), [status], Shown::write);
             pen.enumerator((9, "status_update_state"), state(status.state));
             if let Some(uuid) = &status.uuid {
                 pen.bytes((10, "status_update_uuid"), &uuid.0);
             }
         }
-        let given = GivenTask::of(self.info);
+        let given = GivenTask::of(task.info);
         write_given_labels((11, "labels"), given.labels.as_ref(), pen);
         pen.built((12, "discovery"), given.discovery.as_deref());
         pen.built((13, "container"), given.container.as_deref());

@@ -13,12 +13,9 @@ use resources::task::{ExecutorInfo, StatusSource, StatusUpdate, TaskInfo, TaskSt
 use serde_json::Value;
 
 use super::*;
-use crate::http::answers;
 use crate::http::dump::tests::get_state;
 use crate::http::roles::Roles;
-use crate::http::shapes::framework::{FrameworkShape, Standing};
-use crate::http::shapes::task;
-use crate::http::usage::Usage;
+use crate::http::{answers, read};
 use crate::leader::scheduler::Offer;
 use crate::state::accept::{Accept, LaunchedTask, Step};
 use crate::state::command::Subscription;
@@ -54,17 +51,18 @@ impl Scene {
     }
 
     fn framework(&self) -> Value {
-        let (picture, usage) = (self.picture(), Usage::of(&self.view.state));
-        let framework = self.view.state.framework(&self.framework_id).unwrap();
-        let standing = Standing::Live;
-        let shape = FrameworkShape { picture, usage: &usage, framework, standing };
-        serde_json::to_value(shape).unwrap()
+        frameworks(&self.picture())["frameworks"][0].take()
     }
 
     fn printed(&self, answer: impl Fn(&Picture<'_>) -> v1::master::Response) -> Value {
         let answer = answer(&self.picture());
         serde_json::from_slice(&proto::json::encode_response(&answer)).unwrap()
     }
+}
+
+fn frameworks(picture: &Picture<'_>) -> Value {
+    let lists = read::frameworks::lists(picture, None).unwrap().whole();
+    serde_json::from_slice(&[b"{", &lists[..], b"}"].concat()).unwrap()
 }
 
 fn subscribe(state: &mut State, index: u64) -> FrameworkId {
@@ -344,9 +342,8 @@ fn a_role_with_what_is_allocated_and_offered() {
 #[test]
 fn users_may_be_hidden() {
     let names = |scene: &Scene| -> Vec<String> {
-        let framework = scene.framework();
-        let tasks = framework["tasks"].as_array().unwrap();
-        tasks.iter().map(|task| task["id"].as_str().unwrap().to_owned()).collect()
+        let framework = scene.view.state.framework(&scene.framework_id).unwrap();
+        scene.picture().known_tasks(framework).map(|task| task.task_id.to_string()).collect()
     };
     let hidden = |key: &str, user: &str| {
         let rule = json!([{"principals": {"type": "ANY"}, "users": {"values": [user]}}]);
@@ -372,16 +369,10 @@ fn a_removed_framework_keeps_its_end() {
     let viewer = Viewer::new(&authorizer, None);
     let picture = Picture { view: &view, offers: &offers, viewer };
     assert_eq!(picture.frameworks().count(), 0);
-    let framework = picture.completed_frameworks().next().unwrap();
-    let usage = Usage::of(&view.state);
-    let shape = FrameworkShape { picture, usage: &usage, framework, standing: Standing::Completed };
-    let printed = serde_json::to_value(shape).unwrap();
+    let printed = frameworks(&picture)["completed_frameworks"][0].take();
     assert_eq!(printed["active"], false);
     assert_eq!(printed["unregistered_time"], 8.5);
-    let tasks: Vec<_> = picture
-        .known_tasks(framework)
-        .chain(picture.completed_tasks(framework))
-        .map(|task| serde_json::to_value(task::shape(task)).unwrap()["state"].clone())
-        .collect();
+    let lists = ["tasks", "completed_tasks"].map(|list| printed[list].as_array().unwrap());
+    let tasks: Vec<_> = lists.into_iter().flatten().map(|task| task["state"].clone()).collect();
     assert_eq!(tasks, ["TASK_KILLED", "TASK_KILLED"]);
 }
