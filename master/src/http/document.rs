@@ -17,6 +17,9 @@ use parking_lot::Mutex;
 const PIECE_ELEMENTS: usize = 512;
 /// Pieces that are made at a time: as many as there are processors on a small machine.
 const PIECES_AT_ONCE: usize = 4;
+/// Bytes that stay empty before a piece. The library copies it behind the few bytes of a chunk's
+/// head, and AMD's Zen copies at a tenth of its speed to a little further on in another page.
+const LEAD_BYTES: usize = 256;
 
 /// Appends something.
 type Part = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
@@ -127,19 +130,19 @@ struct Made(Vec<u8>, Spare);
 
 impl AsRef<[u8]> for Made {
     fn as_ref(&self) -> &[u8] {
-        &self.0
+        &self.0[LEAD_BYTES..]
     }
 }
 
 impl Drop for Made {
     fn drop(&mut self) {
-        self.0.clear();
         self.1.lock().push(std::mem::take(&mut self.0));
     }
 }
 
 fn make(parts: Vec<Part>, spare: Spare) -> Bytes {
     let mut piece = spare.lock().pop().unwrap_or_default();
+    piece.resize(LEAD_BYTES, 0);
     parts.into_iter().for_each(|part| part(&mut piece));
     Bytes::from_owner(Made(piece, spare))
 }
