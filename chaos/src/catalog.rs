@@ -20,7 +20,7 @@ pub enum Drill {
     Partitions,
     /// Masters die one after the other.
     KillStorm,
-    /// Each leader dies as soon as it serves.
+    /// Each leader dies as soon as the one before it is back.
     LeaderHunt,
     /// The leader dies.
     LeaderKill,
@@ -134,7 +134,7 @@ impl Drill {
                 "Lines between masters, agents and clients, for up to half a minute"
             }
             Self::KillStorm => "A master dies every two seconds",
-            Self::LeaderHunt => "Each leader dies as soon as it serves",
+            Self::LeaderHunt => "Each leader dies as soon as the one before it is back",
             Self::LeaderKill => "The leader dies with calls in flight",
             Self::FrameworkFailover => "The leader dies under a framework with tasks on volumes",
             Self::ReplaceMembers => "Every master is replaced by another one with calls in flight",

@@ -24,6 +24,7 @@ use crate::observe;
 use crate::record::Record;
 use crate::slots::verdict::Failures;
 use crate::slots::{Asked, Slot, Step};
+use crate::wait;
 
 /// How long any state may take to come about.
 pub(super) const DEADLINE: Duration = Duration::from_secs(60);
@@ -255,6 +256,15 @@ impl Ground {
     /// Address of the leader.
     pub(super) async fn leader_address(&self) -> anyhow::Result<String> {
         Ok(self.workload.masters[self.leader().await?].clone())
+    }
+
+    /// Waits until every master knows the leader, and has applied what it knows to be committed.
+    pub(super) async fn masters_ready(&self) -> anyhow::Result<()> {
+        for master in &self.workload.masters {
+            let is_ready = async || self.workload.client.text(master, "/ready").await;
+            wait::until("every master is ready", DEADLINE, is_ready).await?;
+        }
+        Ok(())
     }
 
     /// The agent of a round.

@@ -54,7 +54,7 @@ pub enum Weather {
     Partitions,
     /// A master every two seconds.
     Kills,
-    /// Each leader as soon as it serves.
+    /// Each leader as soon as the one before it is back.
     Hunt,
 }
 
@@ -168,6 +168,9 @@ impl Storm {
         while Instant::now() < end {
             // The calm is one in which somebody leads.
             ground.leader().await?;
+            if self.weather == Weather::Hunt {
+                ground.masters_ready().await?;
+            }
             let calm = self.weather.calm(&mut ground.rng);
             wait::some(calm).await;
             let view = View::new(ground, self.web.as_ref()).await;
