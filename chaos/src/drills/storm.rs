@@ -104,7 +104,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         weather: options.weather,
         round_time: options.time.min(ROUND_TIME),
         web: None,
-        books: Books::open(&ground),
+        books: Books::open(&ground, options.time),
         memory: Memory::begin(&ground.cluster),
     };
     storm.web = lines::lay(&mut ground).await?;

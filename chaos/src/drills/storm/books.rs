@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::customer::{Done, Place, Town};
+use super::customer::{Done, Keys, Place, Town};
 use super::wire;
 use crate::account::{Account, Call, Move};
 use crate::client::{Client, Outcome};
@@ -30,9 +30,6 @@ const ACCOUNTS: usize = 4;
 
 /// What each account of the bank begins with, in thousandths of a MB.
 const BANK_MILLI: i64 = 400_000;
-
-/// Keys that a run uses: masters keep 20,000 of one principal for an hour.
-const KEYS_MAX: u64 = 15_000;
 
 /// How long a customer waits for an answer.
 const CALL_TIME: Duration = Duration::from_secs(3);
@@ -53,13 +50,13 @@ struct Kept {
 pub(super) struct Books {
     kept: Vec<Kept>,
     prefix: String,
-    keys: Arc<AtomicU64>,
+    keys: Arc<Keys>,
     epoch: Instant,
 }
 
 impl Books {
-    /// Empty accounts on every agent.
-    pub(super) fn open(ground: &Ground) -> Self {
+    /// Empty accounts on every agent, for a run of so long.
+    pub(super) fn open(ground: &Ground, time: Duration) -> Self {
         let prefix = format!("x{}", ground.run);
         let mut kept = Vec::new();
         for shift in 0..2 {
@@ -72,7 +69,7 @@ impl Books {
                 }
             }
         }
-        let keys = Arc::new(AtomicU64::new(KEYS_MAX));
+        let keys = Arc::new(Keys::for_run(time));
         Self { kept, prefix, keys, epoch: Instant::now() }
     }
 

@@ -3,7 +3,7 @@
 //! Next: `wire.rs`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -37,6 +37,32 @@ const NO_AGENT: &str = "No agent found with specified ID";
 const TOO_MANY_KEYS: u16 = 429;
 const DISK_FULL: u16 = 507;
 
+/// Keys of a run, and more for each of its seconds. Masters keep 20,000 of one principal for an
+/// hour, and that has to do for all storms of a campaign and the drills after them.
+const KEYS_A_RUN: f64 = 2_000.0;
+const KEYS_A_SECOND: f64 = 2.0;
+
+/// The keys of a run, which last until its end.
+#[derive(Debug)]
+pub(super) struct Keys {
+    /// Time after which there is one more.
+    interval: Duration,
+    used: AtomicU32,
+}
+
+impl Keys {
+    pub(super) fn for_run(time: Duration) -> Self {
+        let keys = KEYS_A_RUN + KEYS_A_SECOND * time.as_secs_f64();
+        Self { interval: time.div_f64(keys), used: AtomicU32::new(0) }
+    }
+
+    /// Takes one, if there is one by now.
+    fn take(&self, now: Duration) -> bool {
+        let next = |used| (self.interval * used <= now).then_some(used + 1);
+        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+    }
+}
+
 /// Where an account is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Place {
@@ -60,8 +86,7 @@ pub(super) struct Town {
     pub(super) prefix: String,
     /// What the accounts hold, as far as somebody saw; only to ask for what is likely possible.
     pub(super) rumours: Mutex<Vec<Account>>,
-    /// Keys that may still be used: masters keep so many for an hour.
-    pub(super) keys: Arc<AtomicU64>,
+    pub(super) keys: Arc<Keys>,
     pub(super) record: Record,
     pub(super) epoch: Instant,
     pub(super) is_closed: AtomicBool,
@@ -93,11 +118,7 @@ impl Town {
 
     /// A key that nobody used, if there are any left.
     fn key(&self, rng: &mut StdRng) -> Option<String> {
-        let left = |keys: u64| keys.checked_sub(1);
-        let update = |keys: &AtomicU64| {
-            keys.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left).is_ok()
-        };
-        (rng.random_ratio(1, 16) && update(&self.keys))
+        (rng.random_ratio(1, 16) && self.keys.take(self.now()))
             .then(|| format!("{}{:x}", self.prefix, rng.random::<u64>()))
     }
 }
