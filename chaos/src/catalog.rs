@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::drills::{
     agent_kill, agent_partition, agent_reboot, disk_full, dropped_packets, framework_failover,
-    ground, leader_kill, lost_answers, masters_wiped, outcome, quiet_leader, replace_members,
-    stale_checkpoint, storm,
+    ground, large_state, leader_kill, lost_answers, masters_wiped, outcome, quiet_leader,
+    replace_members, stale_checkpoint, storm,
 };
 use crate::record::Record;
 
@@ -46,6 +46,8 @@ pub enum Drill {
     LostAnswers,
     /// Nothing breaks, and the machine is busy.
     QuietLeader,
+    /// The state grows large, and small again.
+    LargeState,
 }
 
 /// How to run one.
@@ -77,7 +79,7 @@ pub struct Result {
 impl Drill {
     /// All of them, those that try most first. Masters that were replaced came in as members, and
     /// cannot form a cluster anew as `masters-wiped` wants it: so that comes before.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Storm,
         Self::Partitions,
         Self::KillStorm,
@@ -94,6 +96,7 @@ impl Drill {
         Self::LostAnswers,
         Self::ReplaceMembers,
         Self::QuietLeader,
+        Self::LargeState,
     ];
 
     /// The drill of that name.
@@ -122,6 +125,7 @@ impl Drill {
             Self::DroppedPackets => "dropped-packets",
             Self::LostAnswers => "lost-answers",
             Self::QuietLeader => "quiet-leader",
+            Self::LargeState => "large-state",
         }
     }
 
@@ -147,6 +151,9 @@ impl Drill {
             Self::DroppedPackets => "A port of the leader drops every packet, and says nothing",
             Self::LostAnswers => "An agent starts and hears no answer to its registrations",
             Self::QuietLeader => "Nothing: the machine is busy, and nobody may be elected",
+            Self::LargeState => {
+                "A follower crawls and all masters die, under up to 500 MB of state"
+            }
         }
     }
 
@@ -155,7 +162,7 @@ impl Drill {
     pub const fn round_time(self) -> Duration {
         Duration::from_secs(match self {
             Self::Storm | Self::KillStorm | Self::LeaderHunt => 20,
-            Self::Partitions | Self::QuietLeader => 60,
+            Self::Partitions | Self::QuietLeader | Self::LargeState => 60,
             Self::DroppedPackets => 9,
             Self::ReplaceMembers | Self::DiskFull | Self::LostAnswers => 6,
             Self::AgentPartition | Self::MastersWiped => 5,
@@ -164,10 +171,10 @@ impl Drill {
         })
     }
 
-    /// Whether it belongs to a run of all. One that judges how busy a machine is does not.
+    /// Whether it belongs to a run of all. Those that judge the machine too do not.
     #[must_use]
     pub fn is_one_of_all(self) -> bool {
-        self != Self::QuietLeader
+        !matches!(self, Self::QuietLeader | Self::LargeState)
     }
 
     /// Parts of the time that it gets in a run of several.
@@ -249,6 +256,7 @@ impl Drill {
                     skipped: Vec::new(),
                 }
             }
+            Self::LargeState => on_agents(large_state::run(agents, plan.time).await?),
             Self::AgentKill => on_agents(agent_kill::run(agents).await?),
             Self::AgentReboot => on_agents(agent_reboot::run(agents).await?),
             Self::AgentPartition => on_agents(agent_partition::run(agents).await?),

@@ -31,7 +31,7 @@ const OFFSETS: [u16; 12] = [0, 1, 2, 11, 12, 13, 1000, 1001, 1002, 2000, 2001, 2
 const RUN: Process = Process {
     name: "drill run",
     about: "Runs drills one after the other and checks every answer. The time is shared; `all` \
-            leaves out quiet-leader, which judges the machine too",
+            leaves out quiet-leader and large-state, which judge the machine too",
     example: "storm partitions --minutes 5",
 };
 

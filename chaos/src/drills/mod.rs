@@ -11,6 +11,7 @@ pub mod disk_full;
 pub mod dropped_packets;
 pub mod framework_failover;
 pub mod ground;
+pub mod large_state;
 pub mod leader_kill;
 mod lines;
 pub mod lost_answers;
