@@ -362,6 +362,7 @@ impl<M: Machine> Parts<M> {
     ) -> Failover<M> {
         Failover {
             id: config.id.0,
+            lease: config.lease(),
             raft: self.raft.clone(),
             log: self.log.clone(),
             lines: Arc::default(),

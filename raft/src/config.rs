@@ -59,7 +59,7 @@ impl NodeConfig {
             cluster_name: "holdfast".to_owned(),
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: millis(timeout_min),
-            election_timeout_max: millis(self.election_timeout * 4 / 3),
+            election_timeout_max: millis(self.lease()),
             // On by default: a leader that was killed and restarted within its lease would go on
             // in the same term with a shorter log and give the same positions to other entries.
             enable_leader_restore: Some(false),
@@ -77,6 +77,11 @@ impl NodeConfig {
             ..Config::default()
         }
         .validate()
+    }
+
+    /// How long a follower of the library refuses to vote after a word of its leader.
+    pub(crate) fn lease(&self) -> Duration {
+        self.election_timeout * 4 / 3
     }
 }
 

@@ -42,6 +42,8 @@ const RESET_SKEW: Duration = Duration::from_millis(10);
 /// Watches over the leader that this node follows.
 pub(crate) struct Failover<M: Machine> {
     pub(crate) id: u64,
+    /// How long after a word of its leader this node refuses to vote.
+    pub(crate) lease: Duration,
     pub(crate) raft: Raft<M>,
     pub(crate) log: LogStore<M>,
     pub(crate) lines: Arc<Lines>,
@@ -96,6 +98,11 @@ impl<M: Machine> Failover<M> {
     /// holds a lease on a dead leader would refuse; so, where the leader's connections are gone,
     /// it looks for itself. The candidate's word counts for nothing.
     pub(crate) async fn before_vote(&self, term: u64) {
+        // A probe of an address that says nothing takes longer than a candidate waits. Where it
+        // can change nothing it must not be made, or nobody is ever elected.
+        if self.heard.last().is_none_or(|heard| heard.elapsed() > self.lease) {
+            return;
+        }
         let Some(followed) = self.followed().await else { return };
         let (is_old, is_known) =
             (term <= followed.vote.leader_id().term(), self.heard.is_given_up(&followed.vote));

@@ -40,6 +40,19 @@ fn silent_leader_is_left_to_the_election_timeout() {
     assert_eq!((counts.found_dead, counts.fast_elections), (0, 0), "{counts:?}");
 }
 
+/// The leader's connections end, and then its address says nothing: its machine went down after
+/// it, or a proxy stands before it.
+#[test]
+fn death_that_no_probe_proves_is_left_to_the_election_timeout() {
+    let mut world = World::new(311);
+    let (leader, _) = world.settle();
+    (1..=3).for_each(|id| world.faults(id).ignore_knocks());
+    world.kill(leader);
+    world.run(NodeConfig::ELECTION_TIMEOUT * 5);
+    let (next, _) = world.leader_without(Some(leader)).expect("another leader");
+    assert_eq!(world.failover(next).found_dead, 0);
+}
+
 /// One follower believes in a death that nobody else can see.
 #[test]
 fn fooled_follower_changes_nothing() {

@@ -203,7 +203,7 @@ impl World {
         }
     }
 
-    fn leader_without(&self, without: Option<u64>) -> Option<(u64, Term)> {
+    pub(crate) fn leader_without(&self, without: Option<u64>) -> Option<(u64, Term)> {
         self.nodes.lock().iter().filter(|(id, _)| Some(**id) != without).find_map(|(id, node)| {
             match *node.leadership().borrow() {
                 Leadership::Leading { term } => Some((*id, term)),

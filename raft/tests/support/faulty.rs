@@ -39,6 +39,8 @@ enum Knocks {
     #[default]
     Honest,
     Refused,
+    /// By nothing, as by a machine that is gone.
+    Unanswered,
     /// Now the truth, now a lie, now nothing, and often late.
     Random(Box<StdRng>),
 }
@@ -75,6 +77,11 @@ impl Faults {
         self.0.lock().knocks = Knocks::Refused;
     }
 
+    /// No knock is answered.
+    pub(crate) fn ignore_knocks(&self) {
+        self.0.lock().knocks = Knocks::Unanswered;
+    }
+
     /// Knocks are answered at random.
     pub(crate) fn lie_at_random(&self, seed: u64) {
         self.0.lock().knocks = Knocks::Random(Box::new(StdRng::seed_from_u64(seed)));
@@ -95,6 +102,7 @@ impl Faults {
         let refused = Some(io::ErrorKind::ConnectionRefused);
         let answer = match &mut state.knocks {
             Knocks::Honest => Answer { delay: Duration::ZERO, lie: None },
+            Knocks::Unanswered => Answer { delay: Duration::from_secs(60), lie: None },
             Knocks::Refused => Answer { delay: Duration::ZERO, lie: refused },
             Knocks::Random(random) => {
                 let late = if random.random_bool(0.2) { 180 } else { 5 };
