@@ -107,7 +107,10 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         books: Books::open(&ground, options.time),
         memory: Memory::begin(&ground.cluster),
     };
-    storm.web = lines::lay(&mut ground).await?;
+    // Behind a proxy nobody is found dead at once.
+    if options.weather != Weather::Hunt {
+        storm.web = lines::lay(&mut ground).await?;
+    }
     storm.books.fill_bank(&ground).await?;
     Ok(ground.drill(own.rounds, storm, one, async |ground, storm| storm.end(ground).await).await)
 }
@@ -205,6 +208,14 @@ impl Storm {
         let all = ground.cluster.members().count();
         ground.record.checked(Invariant::NobodyEnds, all, &strange);
         anyhow::ensure!(strange.is_empty(), "{}", strange.join("; "));
+        let lost = killed.iter().filter(|member| matches!(member, Member::Master(_))).count();
+        if lost * 2 < ground.workload.masters.len() {
+            // The others must do without the dead.
+            let led = ground.leader().await;
+            let missing = led.as_ref().err().map(|error| format!("{error:#}"));
+            ground.record.checked(Invariant::Heals, 1, missing.as_slice());
+            led.context("a majority lives")?;
+        }
         ground.start_dead()
     }
 
