@@ -116,6 +116,11 @@ impl Town {
         self.epoch.elapsed()
     }
 
+    /// A call to one that is away would only be one more that nobody knows the end of.
+    async fn answers(&self, master: &str) -> bool {
+        self.client.text(master, "/health").await.is_ok()
+    }
+
     /// A key that nobody used, if there are any left.
     fn key(&self, rng: &mut StdRng) -> Option<String> {
         (rng.random_ratio(1, 16) && self.keys.take(self.now()))
@@ -286,15 +291,16 @@ impl Customer {
 
     /// Goes on at the leader, or at the next master that answers anything.
     async fn go_elsewhere(&mut self, leader: Option<String>) {
-        if let Some(leader) = leader {
+        if let Some(leader) = leader
+            && self.town.answers(&leader).await
+        {
             self.target = leader;
             return;
         }
         while !self.town.is_closed() {
             self.target = self.town.workload.after(&self.target);
             wait::some(PAUSE).await;
-            // A call to one that is away would only be one more that nobody knows the end of.
-            if self.town.client.text(&self.target, "/health").await.is_ok() {
+            if self.town.answers(&self.target).await {
                 return;
             }
         }
