@@ -41,6 +41,8 @@ pub struct Notes {
     pub checks: BTreeMap<Invariant, Checks>,
     /// The last accepted call, while there is load.
     accepted_at: Option<Duration>,
+    /// Leads that belong to a history which the masters no longer have.
+    forgotten_leads: usize,
 }
 
 /// From when until when.
@@ -118,6 +120,7 @@ impl Default for Record {
             leads: Vec::new(),
             checks: BTreeMap::new(),
             accepted_at: None,
+            forgotten_leads: 0,
         })))
     }
 }
@@ -191,11 +194,18 @@ impl Record {
         }
     }
 
+    /// The masters get other directories: terms that were may come again.
+    pub fn history_ends(&self) {
+        let mut notes = self.0.lock();
+        notes.forgotten_leads = notes.leads.len();
+    }
+
     /// A master said that it leads. Gives the number of another one that led in the same term.
     pub fn leads(&self, master: u64, term: u64) -> Option<u64> {
         let mut notes = self.0.lock();
         let now = notes.begun.elapsed();
-        if let Some(lead) = notes.leads.iter_mut().rfind(|lead| lead.term == term) {
+        let first = notes.forgotten_leads;
+        if let Some(lead) = notes.leads[first..].iter_mut().rfind(|lead| lead.term == term) {
             lead.span.until = now;
             return (lead.master != master).then_some(lead.master);
         }

@@ -116,7 +116,9 @@ async fn stop_masters(ground: &Ground) -> anyhow::Result<()> {
     for member in &masters {
         ground.cluster.signal(*member, Signal::KILL)?;
     }
-    ground.cluster.ended(&masters, DEADLINE).await
+    ground.cluster.ended(&masters, DEADLINE).await?;
+    ground.record.history_ends();
+    Ok(())
 }
 
 fn start_masters(ground: &mut Ground) -> anyhow::Result<()> {
