@@ -13,6 +13,10 @@ use crate::error::StartError;
 /// Pages kept in memory. What is read again and again, the log and the state keep themselves; the
 /// database's own default would hold a gigabyte.
 const CACHE_BYTES: usize = 16 << 20;
+/// A file that was large once stays so: a single page in use at its end is enough. At the start it
+/// is compacted if it is longer than this, and than so many times what it holds.
+const COMPACTED_FROM_BYTES: u64 = 256 << 20;
+const COMPACTED_FROM_TIMES: u64 = 4;
 
 /// A file of our environment, in the database's terms. The lock against a second process is
 /// taken by the environment when it opens the file.
@@ -52,11 +56,41 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
         closed.map_err(|error| refusal(&unfinished, error))?;
         disk.rename(&unfinished, path).map_err(io)?;
     }
-    Builder::new()
-        .set_cache_size(CACHE_BYTES)
-        .set_check_integrity_on_open(true)
-        .create_with_backend(Backend(open_file(disk, path)?))
-        .map_err(|error| refusal(path, error))
+    let checked = |file| {
+        Builder::new()
+            .set_cache_size(CACHE_BYTES)
+            .set_check_integrity_on_open(true)
+            .create_with_backend(Backend(file))
+            .map_err(|error| refusal(path, error))
+    };
+    let file = open_file(disk, path)?;
+    let length = file.len().map_err(io)?;
+    let mut database = checked(file)?;
+    if length <= COMPACTED_FROM_BYTES {
+        return Ok(database);
+    }
+    match compact(&mut database, path, length) {
+        Ok(()) => Ok(database),
+        Err(redb::Error::Io(error)) if error.kind() == io::ErrorKind::StorageFull => {
+            tracing::warn!(file = %path.display(), "there is no room to compact a file");
+            drop(database);
+            checked(open_file(disk, path)?)
+        }
+        Err(error) => Err(io(io::Error::other(error.to_string()))),
+    }
+}
+
+/// Shortens a file of this length if most of it is free, by transactions like any other.
+fn compact(database: &mut Database, path: &Path, length: u64) -> Result<(), redb::Error> {
+    let look = database.begin_write()?;
+    let stats = look.stats()?;
+    look.abort()?;
+    let held = stats.allocated_pages() * stats.page_size() as u64;
+    if length > held * COMPACTED_FROM_TIMES {
+        tracing::info!(file = %path.display(), length, held, "compacting");
+        database.compact()?;
+    }
+    Ok(())
 }
 
 /// A file of the log, in our errors.
@@ -100,4 +134,37 @@ pub(crate) fn io_error(error: impl Into<redb::Error>) -> io::Error {
 /// Bytes that were readable when they were written.
 pub(crate) fn invalid_data(error: Undecodable) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+#[cfg(test)]
+mod tests {
+    use redb::{ReadableDatabase as _, TableDefinition};
+
+    use super::*;
+    use crate::env::Environment;
+
+    const ROWS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("rows");
+
+    #[test]
+    fn l18_a_file_that_is_mostly_free_is_compacted() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, row) = (folder.path().join("log"), vec![7; 100_000]);
+        let mut database = open(Environment::os().disk.as_ref(), &path).unwrap();
+        let write = database.begin_write().unwrap();
+        for key in 0..100 {
+            write.open_table(ROWS).unwrap().insert(key, &row[..]).unwrap();
+        }
+        write.commit().unwrap();
+        let write = database.begin_write().unwrap();
+        write.open_table(ROWS).unwrap().retain(|key, _| key == 99).unwrap();
+        write.commit().unwrap();
+        database.begin_write().unwrap().commit().unwrap();
+
+        let length = || std::fs::metadata(&path).unwrap().len();
+        assert!(length() > 8 << 20);
+        compact(&mut database, &path, length()).unwrap();
+        assert!(length() < 4 << 20);
+        let rows = database.begin_read().unwrap().open_table(ROWS).unwrap();
+        assert_eq!(rows.get(99).unwrap().unwrap().value(), row);
+    }
 }

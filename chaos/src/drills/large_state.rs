@@ -34,6 +34,8 @@ const CRAWL: [(Signal, Duration); 2] =
 const FILE_BYTES_MAX: u64 = 400 << 20;
 /// Small operations after which they must have come down to that.
 const CHURN_MAX: usize = 4_000_000;
+/// Those between two starts of the masters.
+const CHURN: usize = 250_000;
 
 /// Runs the drill once, with a state that grows with `time`. Violations are in the report.
 ///
@@ -77,9 +79,11 @@ async fn tide(
             violations.push(format!("the files have not shrunk after {accepted} operations"));
             break;
         }
-        for kind in ["RESERVE", "UNRESERVE"] {
+        for kind in ["RESERVE", "UNRESERVE"].repeat(CHURN / (2 * 10 * AT_ONCE)) {
             accepted += send(ground, kind, 0..10, 0).await?;
         }
+        // Files are compacted at the start.
+        kill_all(ground).await?;
     }
     agree(ground).await?;
     let what = format!("{} MiB of files, then {}", peak >> 20, file_bytes(ground)? >> 20);
