@@ -62,7 +62,12 @@ impl<M: Machine> Watchdog<M> {
     pub(crate) async fn run(self) {
         let (mut resigned, mut was_fit) = (None, true);
         loop {
-            tokio::time::sleep(self.heartbeat).await;
+            let due = Instant::now() + self.heartbeat;
+            tokio::time::sleep_until(due).await;
+            // The whole process stood still, and its writer has not had its turn yet.
+            if due.elapsed() > self.timeout / 2 {
+                continue;
+            }
             let since = self.log.writing_since().filter(|since| since.elapsed() > self.timeout);
             self.note(since);
             let is_sound = since.is_none() && self.audited.found().is_none();
