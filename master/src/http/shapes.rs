@@ -1,6 +1,5 @@
-//! The JSON shapes of the unversioned endpoints (spec §6.2). Numbers become doubles here and
-//! nowhere before. Pure. Must not know how the state was read. Reading order:
-//! `shapes/slave.rs`, `shapes/given.rs` (what frameworks sent, read back),
+//! The JSON shapes of the unversioned endpoints (spec §6.2). Pure. Must not know how the state was
+//! read. Reading order: `shapes/slave.rs`, `shapes/given.rs` (what frameworks sent, read back),
 //! `shapes/task.rs`, `shapes/executor.rs`, `shapes/framework.rs`. Next: `read.rs`.
 
 pub(crate) mod executor;

@@ -9,7 +9,7 @@
 //! `sessions.rs`, `liveness.rs`, `frameworks.rs`, `offers.rs`, `inverse.rs`, `tasks.rs`,
 //! `feedback.rs`, `reclaiming.rs`, `counts.rs`; `messages.rs`, `constraints.rs`, `display.rs`; then
 //! the shell: `intake.rs`, `turn.rs`, `office.rs`, `clock.rs`, `propose.rs` (times, ids, batches),
-//! `outbox.rs`, `streams.rs`, `waiting.rs`; beside the loop, `steward.rs`.
+//! `outbox.rs`, `streams.rs`, `waiting.rs`; beside the loop, `relaying.rs` and `steward.rs`.
 
 mod accepting;
 mod agents;
