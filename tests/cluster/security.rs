@@ -19,6 +19,7 @@ use crate::harness::{DEADLINE, Dev, assert_success, errors, holdfast, reserved, 
 /// `other` may reserve nothing; only `ops` may do the rest.
 const ACLS: &str = r#"{
     "permissive": false,
+    "view_flags": [{"principals": {"values": ["ops"]}, "flags": {"type": "ANY"}}],
     "register_agents": [{"principals": {"values": ["agent"]}, "agents": {"type": "ANY"}}],
     "reserve_resources": [{"principals": {"values": ["ops"]}, "roles": {"values": ["ads"]}}],
     "unreserve_resources":
@@ -139,7 +140,7 @@ async fn life_of_a_volume_where_nobody_gets_in_unknown() {
     let keys = Keys::new();
     let dev = keys.start();
     let ca = &keys.authority.ca;
-    assert!(holdfast_json(&dev, ca, &["auth", "acls"])["acls"].is_object());
+    assert!(holdfast_json(&dev, ca, &["-o", "json", "auth", "acls"])["acls"].is_object());
     assert_eq!(zk_health(&dev, ca).await, "imok");
     let operate = async |agent, kind, resource: Value| dev.operate(agent, kind, &[resource]).await;
     assert_eq!(operate(0, "RESERVE_RESOURCES", reserved("disk", 64.0)).await, Outcome::Accepted);
