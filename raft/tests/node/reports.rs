@@ -257,6 +257,7 @@ async fn l18_files_do_not_grow_from_kill_to_kill() {
     let kept = size("raft-log.redb") + size("raft-snapshot.redb");
     assert!(kept < written / 2, "{kept} bytes are kept of {written}");
     let (node, _) = cluster.leader().await;
+    node.read_barrier().await.unwrap();
     assert_eq!(node.read(|register| register.get(99)).map(|(value, _)| value), Some(9));
 }
 
