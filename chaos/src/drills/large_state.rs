@@ -30,8 +30,9 @@ const STEPS_MAX: u64 = 10 * STEPS_A_MINUTE;
 /// The follower that crawls stands still, and runs, for so long in turn.
 const CRAWL: [(Signal, Duration); 2] =
     [(Signal::STOP, Duration::from_millis(480)), (Signal::CONT, Duration::from_millis(20))];
-/// What log and snapshot may take in a busy cluster that holds nothing.
-const FILE_BYTES_MAX: u64 = 400 << 20;
+/// What log and snapshot may take in a busy cluster that holds nothing. Masters compact no file of
+/// half as much.
+const FILE_BYTES_MAX: u64 = 512 << 20;
 /// Small operations after which they must have come down to that.
 const CHURN_MAX: usize = 4_000_000;
 /// Those between two starts of the masters.
