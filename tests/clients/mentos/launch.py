@@ -86,6 +86,14 @@ driver = SchedulerDriver(launcher, 'mentos-launch', 'root', master=MASTERS[0])
 driver.start()
 if not launcher.finished.wait(TIMEOUT):
     S.fail('timeout: %s' % dict(launcher.states))
+# TEARDOWN goes on another connection, and must not overtake the last ACKNOWLEDGE.
+own = '/master/frameworks?framework_id=' + launcher.framework
+for _ in range(100):
+    if len(get_json(leader, own)['frameworks'][0]['completed_tasks']) == ROUNDS:
+        break
+    threading.Event().wait(0.1)
+else:
+    S.fail('the end of the last task was not acknowledged')
 driver.teardown(launcher.framework)
 for _ in range(100):
     completed = get_json(leader, '/master/frameworks')['completed_frameworks']
