@@ -63,10 +63,15 @@ impl Tasks {
         let mut tasks = Self::default();
         let sees_all = picture.viewer.sees_every_task();
         let is_seen = |task: &Task| sees_all || picture.sees_task(framework, task);
+        // To look at each task takes a fifth of the time to print it.
+        let are_alike = sees_all && framework.unreachable_tasks == 0;
+        let list_of = |task: &Task| match are_alike {
+            true => Some(Reach::Reachable),
+            false => is_seen(task).then(|| Reach::of(task)),
+        };
         let mut rest = framework.tasks.values().peekable();
         while rest.peek().is_some() {
             let some: Vec<_> = rest.by_ref().take(PART_ELEMENTS).collect();
-            let list_of = |task: &Task| is_seen(task).then(|| Reach::of(task));
             let some: Vec<_> = some.into_iter().map(|task| (list_of(task), task)).collect();
             for run in some.chunk_by(|one, next| one.0 == next.0) {
                 let (list, first) = match run[0] {

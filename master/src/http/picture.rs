@@ -120,10 +120,6 @@ pub(crate) enum Reach {
 impl Reach {
     /// Where a task belongs.
     pub(crate) fn of(task: &Task) -> Self {
-        use resources::task::TaskState;
-        match task.state {
-            TaskState::Unreachable => Self::Unreachable,
-            _ => Self::Reachable,
-        }
+        if task.is_unreachable() { Self::Unreachable } else { Self::Reachable }
     }
 }

@@ -50,6 +50,8 @@ pub struct Framework {
     pub removed_at: Option<Timestamp>,
     /// Tasks that live, or whose end is not acknowledged.
     pub tasks: Trie<TaskId, Arc<Task>>,
+    /// How many of them are TASK_UNREACHABLE.
+    pub unreachable_tasks: usize,
     /// The last ones that ended and are acknowledged, oldest first.
     pub completed_tasks: PersistentMap<u64, Arc<Task>>,
     /// Operations by its own names for them, until it has acknowledged their end.
@@ -81,6 +83,7 @@ impl Framework {
             disconnected_at: None,
             removed_at: None,
             tasks: Trie::default(),
+            unreachable_tasks: 0,
             completed_tasks: PersistentMap::default(),
             operations: PersistentMap::default(),
             agents: PersistentMap::default(),
@@ -108,6 +111,7 @@ impl Framework {
     pub fn outline(&self) -> Self {
         Self {
             tasks: Trie::default(),
+            unreachable_tasks: 0,
             completed_tasks: PersistentMap::default(),
             operations: PersistentMap::default(),
             ..self.clone()

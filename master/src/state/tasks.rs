@@ -89,6 +89,11 @@ impl Task {
     pub const fn is_ended(&self) -> bool {
         self.state.is_terminal()
     }
+    /// Whether its agent is away, and it may run.
+    #[must_use]
+    pub fn is_unreachable(&self) -> bool {
+        self.state == TaskState::Unreachable
+    }
     /// Who runs it: a command's executor bears the name of the task.
     #[must_use]
     pub fn executor_name(&self) -> ExecutorName {

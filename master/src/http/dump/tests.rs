@@ -56,6 +56,7 @@ fn pieces_add_up_to_the_answer() {
         (view(), "{}", [0, 0, 0]),
         (running.clone(), "{}", [150, 0, 0]),
         (running, without_eve, [100, 0, 0]),
+        (unreachable.clone(), "{}", [0, 150, 0]),
         (unreachable, without_eve, [0, 100, 0]),
         (removed, without_eve, [0, 0, 100]),
     ] {

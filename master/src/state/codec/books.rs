@@ -242,6 +242,7 @@ impl FrameworkRow {
             disconnected_at: self.disconnected_at,
             removed_at: self.removed_at,
             tasks: Trie::default(),
+            unreachable_tasks: 0,
             completed_tasks: PersistentMap::default(),
             operations: PersistentMap::default(),
             agents: PersistentMap::default(),

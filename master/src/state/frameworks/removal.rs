@@ -82,6 +82,7 @@ impl Framework {
             }
             self.complete(task);
         }
+        self.unreachable_tasks = 0;
         self.agents = PersistentMap::default();
         self.operations = PersistentMap::default();
         effects

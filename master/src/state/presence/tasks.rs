@@ -64,7 +64,7 @@ impl State {
         let mut effects = Vec::new();
         for name in self.tasks_on(agent_id) {
             let task = self.task(&name.framework_id, &name.task_id);
-            if task.is_none_or(|task| task.state != TaskState::Unreachable) {
+            if task.is_none_or(|task| !task.is_unreachable()) {
                 continue;
             }
             let found = reported.get(&(&name.framework_id, &name.task_id)).copied();

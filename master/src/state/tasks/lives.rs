@@ -25,6 +25,7 @@ impl Framework {
             task.hear(Arc::unwrap_or_clone(status));
         }
         self.arrive(&task.agent_id);
+        self.unreachable_tasks += usize::from(task.is_unreachable());
         let task = Arc::new(task);
         self.tasks.insert(task.task_id.clone(), Arc::clone(&task));
         task
@@ -71,7 +72,9 @@ impl State {
         let slot = framework.tasks.get_mut(&name.task_id)?;
         let task = Arc::make_mut(slot);
         let before = task.state;
+        framework.unreachable_tasks -= usize::from(task.is_unreachable());
         change(task);
+        framework.unreachable_tasks += usize::from(task.is_unreachable());
         let (task, mut effects) = (Arc::clone(slot), Vec::new());
         if task.state != before {
             effects.push(Effect::Change(Change::TaskMoved(Arc::clone(&task))));
@@ -125,6 +128,7 @@ impl State {
         };
         let Some(task) = framework.tasks.get(&name.task_id).cloned() else { return };
         framework.tasks.remove(&name.task_id);
+        framework.unreachable_tasks -= usize::from(task.is_unreachable());
         framework.leave(&task.agent_id);
         framework.complete(Arc::clone(&task));
         if let Some(agent) = self.agent_mut(&task.agent_id) {
