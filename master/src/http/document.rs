@@ -3,15 +3,17 @@
 //! keeps nothing but the image of the state that it reads. Must not know what it says. Next:
 //! `lists.rs`.
 
-use std::convert::Infallible;
+use std::convert::{Infallible, identity};
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
 use axum::response::Response;
+use futures::future::{self, Either};
 use futures::stream::{self, StreamExt as _};
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use parking_lot::Mutex;
+use tokio::task::JoinError;
 
 /// Elements from which on a piece is full.
 const PIECE_ELEMENTS: usize = 512;
@@ -24,13 +26,40 @@ const LEAD_BYTES: usize = 256;
 /// Appends something.
 type Part = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
 
+/// Parts that are made and sent together.
+type Piece = Vec<Part>;
+
+/// A stretch of an answer.
+enum Section {
+    Piece(Piece),
+    /// What stands in it is not known yet.
+    Later(Box<dyn FnOnce() -> Document + Send>),
+}
+
+impl Section {
+    fn pieces(self) -> Vec<Piece> {
+        match self {
+            Self::Piece(piece) => vec![piece],
+            Self::Later(gather) => gather().sections().flat_map(Self::pieces).collect(),
+        }
+    }
+
+    /// The same, begun at once and elsewhere.
+    fn begin(self) -> impl Future<Output = Vec<Piece>> {
+        match self {
+            Self::Piece(_) => Either::Left(future::ready(self.pieces())),
+            Self::Later(_) => Either::Right(elsewhere(|| self.pieces())),
+        }
+    }
+}
+
 /// An answer in pieces.
 #[derive(Default)]
 pub(super) struct Document {
-    /// The pieces that are full.
-    full: Vec<Vec<Part>>,
-    /// The one after them, and how many elements it has.
-    last: Vec<Part>,
+    /// The sections that take nothing more.
+    full: Vec<Section>,
+    /// The piece after them, and how many elements it has.
+    last: Piece,
     elements: usize,
 }
 
@@ -68,22 +97,31 @@ impl Document {
         self.last.push(Box::new(print));
         self.elements += elements;
         if self.elements >= PIECE_ELEMENTS {
-            self.full.push(std::mem::take(&mut self.last));
-            self.elements = 0;
+            self.end_piece();
         }
     }
 
     /// Adds what was put together apart.
     pub(super) fn append(&mut self, rest: Self) {
         if !rest.full.is_empty() {
-            self.full.push(std::mem::take(&mut self.last));
+            self.end_piece();
             self.full.extend(rest.full);
-            self.elements = 0;
         }
         self.part(rest.elements, |out| rest.last.into_iter().for_each(|part| part(out)));
     }
 
-    /// How many elements it has at least.
+    /// Adds what takes long to put together. That begins with the answer.
+    pub(super) fn later(&mut self, gather: impl FnOnce() -> Self + Send + 'static) {
+        self.end_piece();
+        self.full.push(Section::Later(Box::new(gather)));
+    }
+
+    fn end_piece(&mut self) {
+        self.full.push(Section::Piece(std::mem::take(&mut self.last)));
+        self.elements = 0;
+    }
+
+    /// As much work as how many elements it is, roughly.
     pub(super) const fn elements(&self) -> usize {
         self.full.len() * PIECE_ELEMENTS + self.elements
     }
@@ -93,7 +131,9 @@ impl Document {
         let body = match self.full.is_empty() {
             true => Body::from(self.whole()),
             false => {
-                let pieces = stream::iter(self.pieces().zip(std::iter::repeat(Spare::default())));
+                let begun: Vec<_> = self.sections().map(Section::begin).collect();
+                let pieces = stream::iter(begun).then(identity).flat_map(stream::iter);
+                let pieces = pieces.zip(stream::repeat(Spare::default()));
                 let pieces = pieces.map(|(parts, spare)| elsewhere(|| make(parts, spare)));
                 Body::from_stream(pieces.buffered(PIECES_AT_ONCE).map(Ok::<_, Infallible>))
             }
@@ -113,12 +153,12 @@ impl Document {
     /// Everything in one text.
     pub(super) fn whole(self) -> Vec<u8> {
         let mut whole = Vec::new();
-        self.pieces().flatten().for_each(|part| part(&mut whole));
+        self.sections().flat_map(Section::pieces).flatten().for_each(|part| part(&mut whole));
         whole
     }
 
-    fn pieces(self) -> impl Iterator<Item = Vec<Part>> {
-        self.full.into_iter().chain([self.last])
+    fn sections(self) -> impl Iterator<Item = Section> {
+        self.full.into_iter().chain([Section::Piece(self.last)])
     }
 }
 
@@ -140,22 +180,25 @@ impl Drop for Made {
     }
 }
 
-fn make(parts: Vec<Part>, spare: Spare) -> Bytes {
+fn make(parts: Piece, spare: Spare) -> Bytes {
     let mut piece = spare.lock().pop().unwrap_or_default();
     piece.resize(LEAD_BYTES, 0);
     parts.into_iter().for_each(|part| part(&mut piece));
     Bytes::from_owner(Made(piece, spare))
 }
 
-/// Makes something on a thread that may be busy for a while.
-async fn elsewhere(make: impl FnOnce() -> Bytes + Send + 'static) -> Bytes {
-    match tokio::task::spawn_blocking(make).await {
-        Ok(piece) => piece,
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
+/// Begins to make something on a thread that may be busy for a while.
+fn elsewhere<T: Send + 'static>(
+    make: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = T> {
+    let making = tokio::task::spawn_blocking(make);
+    async {
+        match making.await.map_err(JoinError::try_into_panic) {
+            Ok(made) => made,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
             // The process ends.
-            Err(_) => std::future::pending().await,
-        },
+            Err(Err(_)) => future::pending().await,
+        }
     }
 }
 
@@ -176,6 +219,16 @@ mod tests {
         }
         document.text("]");
         document
+    }
+
+    #[tokio::test]
+    async fn sections_are_gathered_side_by_side_and_sent_in_their_order() {
+        let (mut document, (done, is_done)) = (Document::default(), std::sync::mpsc::channel());
+        document.later(move || is_done.recv().map(|()| numbers(2)).unwrap());
+        document.later(move || done.send(()).map(|()| numbers(1)).unwrap());
+        document.text(".");
+        let sent = document.respond(HeaderValue::from_static("x/y")).into_body().collect().await;
+        assert_eq!(sent.unwrap().to_bytes(), "[0,1][0].");
     }
 
     #[tokio::test(flavor = "multi_thread")]

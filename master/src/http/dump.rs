@@ -14,7 +14,7 @@ use proto::mesos::v1::master::{Event, Response as Message, response::Type};
 
 use super::answers::{agents, frameworks};
 use super::document::{Document, Joined};
-use super::lists::{Tasks, side_by_side};
+use super::lists::Tasks;
 use super::picture::Source;
 use super::usage::Usage;
 
@@ -43,14 +43,10 @@ pub(super) fn state(source: &Arc<Source>, media: Media) -> Document {
     });
     let mut dump = Dump::begin(source, media, &Message { get_state, ..of(Type::GetState) });
     dump.in_json(r#"{"type":"GET_STATE","get_state":{"get_tasks":"#);
-    let mut rest = dump.apart();
-    let tasks = || dump.tasks(&[number::GET_STATE, number::TASKS_OF_STATE]);
-    side_by_side(source, tasks, || {
-        rest.whole(number::GET_STATE, Dump::executors_and_frameworks);
-        rest.in_json(r#","get_agents":"#);
-        rest.agents(&[number::GET_STATE, number::AGENTS_OF_STATE]);
-    });
-    dump.document.append(rest.document);
+    dump.gather(|dump| dump.tasks(&[number::GET_STATE, number::TASKS_OF_STATE]));
+    dump.gather(|dump| dump.whole(number::GET_STATE, Dump::executors_and_frameworks));
+    dump.in_json(r#","get_agents":"#);
+    dump.gather(|dump| dump.agents(&[number::GET_STATE, number::AGENTS_OF_STATE]));
     dump.in_json("}}");
     dump.document
 }
@@ -61,14 +57,7 @@ pub(super) fn subscribed(source: &Arc<Source>, media: Media, event: &Event) -> D
     let mut dump = Dump::begin(source, media, &Event { subscribed: None, ..event.clone() });
     dump.in_json(BEGIN);
     dump.whole(number::SUBSCRIBED, |dump| {
-        dump.whole(number::STATE_OF_SUBSCRIBED, |dump| {
-            dump.in_json(r#""get_state":{"get_tasks":"#);
-            dump.whole(number::TASKS_OF_STATE, |dump| dump.tasks(&[]));
-            dump.executors_and_frameworks();
-            dump.in_json(r#","get_agents":"#);
-            dump.whole(number::AGENTS_OF_STATE, |dump| dump.agents(&[]));
-            dump.in_json("},");
-        });
+        dump.gather(|dump| dump.whole(number::STATE_OF_SUBSCRIBED, Dump::state_in_one));
         dump.document.text(match media {
             Media::Json => encode_response(event).split_off(BEGIN.len()),
             Media::Protobuf => event.subscribed.clone().unwrap_or_default().encode_to_vec(),
@@ -82,7 +71,7 @@ pub(super) fn tasks(source: &Arc<Source>, media: Media) -> Document {
     let get_tasks = Some(GetTasks::default());
     let mut dump = Dump::begin(source, media, &Message { get_tasks, ..of(Type::GetTasks) });
     dump.in_json(r#"{"type":"GET_TASKS","get_tasks":"#);
-    dump.tasks(&[number::GET_TASKS]);
+    dump.gather(|dump| dump.tasks(&[number::GET_TASKS]));
     dump.in_json("}");
     dump.document
 }
@@ -91,7 +80,7 @@ pub(super) fn tasks(source: &Arc<Source>, media: Media) -> Document {
 pub(super) fn agents(source: &Arc<Source>, media: Media) -> Document {
     let mut dump = Dump::begin(source, media, &of(Type::GetAgents));
     dump.in_json(r#"{"type":"GET_AGENTS","get_agents":"#);
-    dump.whole(number::GET_AGENTS, |dump| dump.agents(&[]));
+    dump.gather(|dump| dump.whole(number::GET_AGENTS, |dump| dump.agents(&[])));
     dump.in_json("}");
     dump.document
 }
@@ -117,8 +106,14 @@ impl<'a> Dump<'a> {
         Self { source, media, document }
     }
 
-    fn apart(&self) -> Self {
-        Self { document: Document::default(), ..*self }
+    /// Adds what takes a walk over the cluster.
+    fn gather(&mut self, walk: fn(&mut Dump<'_>)) {
+        let media = self.media;
+        self.document.gather(self.source, move |source| {
+            let mut dump = Dump { source, media, document: Document::default() };
+            walk(&mut dump);
+            dump.document
+        });
     }
 
     fn in_json(&mut self, text: impl Into<Bytes>) {
@@ -139,11 +134,21 @@ impl<'a> Dump<'a> {
         if self.media == Media::Json {
             return write(self);
         }
-        let mut member = self.apart();
+        let mut member = Self { document: Document::default(), ..*self };
         write(&mut member);
         self.document.part(member.document.elements(), move |out| {
             prost::encoding::bytes::encode(number, &member.document.whole(), out);
         });
+    }
+
+    /// The member `get_state` of SUBSCRIBED.
+    fn state_in_one(&mut self) {
+        self.in_json(r#""get_state":{"get_tasks":"#);
+        self.whole(number::TASKS_OF_STATE, |dump| dump.tasks(&[]));
+        self.executors_and_frameworks();
+        self.in_json(r#","get_agents":"#);
+        self.whole(number::AGENTS_OF_STATE, |dump| dump.agents(&[]));
+        self.in_json("},");
     }
 
     /// `within` leads to the `GetTasks`.

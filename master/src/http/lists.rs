@@ -1,4 +1,4 @@
-//! The long lists of a document, tasks and agents: who stands in them is settled at once, and they
+//! The long lists of a document, tasks and agents: who stands in them is gathered first, and they
 //! are printed when their turn comes. Must not know in which form. Next: `dump.rs`.
 
 use std::sync::Arc;
@@ -18,21 +18,6 @@ const PART_ELEMENTS: usize = 64;
 const AGENT_WEIGHT: usize = 4;
 /// Agents from which on a thread costs less than a walk over them.
 const MANY_AGENTS: usize = 500;
-
-/// Settles two halves of a document, those of a large cluster at the same time.
-pub(super) fn side_by_side<A, B: Send>(
-    source: &Source,
-    one: impl FnOnce() -> A,
-    other: impl FnOnce() -> B + Send,
-) -> (A, B) {
-    if source.view.state.agents().nth(MANY_AGENTS).is_none() {
-        return (one(), other());
-    }
-    std::thread::scope(|scope| {
-        let other = scope.spawn(other);
-        (one(), other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })
-}
 
 /// Tasks by the list that they stand in.
 #[derive(Default)]
@@ -124,6 +109,18 @@ impl Run {
 }
 
 impl Document {
+    /// Adds what takes a walk over the cluster. Those over a large one are made side by side, on
+    /// threads that serve no connection.
+    pub(super) fn gather(
+        &mut self,
+        source: &Arc<Source>,
+        walk: impl FnOnce(&Arc<Source>) -> Self + Send + 'static,
+    ) {
+        let source = Arc::clone(source);
+        let is_large = source.view.state.agents().nth(MANY_AGENTS).is_some();
+        if is_large { self.later(move || walk(&source)) } else { self.append(walk(&source)) }
+    }
+
     /// Adds tasks. `print` gets some at a time, and joins those itself.
     pub(super) fn tasks(
         &mut self,

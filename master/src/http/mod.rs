@@ -351,6 +351,7 @@ async fn show(app: &App, route: &Route, incoming: &Incoming) -> Result<Response,
     let picture = source.picture();
     let mut response = match route {
         Route::State => read::state(app, &source, incoming)?,
+        Route::Frameworks => read::frameworks(&source, incoming)?,
         Route::Slaves => read::slaves(&source, incoming)?,
         Route::MaintenanceStatus => {
             let answers = app.handle.inverse_answers().await;
@@ -393,7 +394,6 @@ fn of_state(
     match route {
         Route::StateSummary => read::overview(app, picture, incoming),
         Route::Overview => glance::read(app, picture, incoming),
-        Route::Frameworks => read::frameworks(picture, incoming),
         Route::Tasks => read::tasks(picture, incoming),
         Route::Roles => read::roles(app, picture, incoming),
         Route::Agents => extension::agents(app, view, incoming),

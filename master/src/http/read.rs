@@ -69,13 +69,11 @@ pub(super) fn flags(app: &App, incoming: &Incoming) -> Result<Response, Failure>
 }
 
 pub(super) fn slaves(source: &Arc<Source>, incoming: &Incoming) -> Result<Response, Failure> {
-    let query = incoming.query()?;
-    let slave_id = query.get("slave_id").map(String::as_str);
+    let id = incoming.query()?.get("slave_id").cloned();
     document(incoming, |document| {
         document.text("{");
-        slaves::lists(document, source, slave_id, Detail::Full);
+        document.gather(source, move |source| slaves::lists(source, id.as_deref(), Detail::Full));
         document.text("}");
-        Ok(())
     })
 }
 
@@ -178,23 +176,17 @@ pub(super) fn message(
     incoming: &Incoming,
     message: &impl prost::Name,
 ) -> Result<Response, Failure> {
-    document(incoming, |document| {
-        document.text(proto::json::encode(message));
-        Ok(())
-    })
+    document(incoming, |document| document.text(proto::json::encode(message)))
 }
 
 /// The same of what is made in pieces.
-fn document(
-    incoming: &Incoming,
-    write: impl FnOnce(&mut Document) -> Result<(), Failure>,
-) -> Result<Response, Failure> {
+fn document(incoming: &Incoming, write: impl FnOnce(&mut Document)) -> Result<Response, Failure> {
     let function = function(incoming)?;
     let mut document = Document::default();
     if let Some(function) = function {
         document.text(format!("{function}("));
     }
-    write(&mut document)?;
+    write(&mut document);
     if function.is_some() {
         document.text(");");
     }
@@ -218,17 +210,12 @@ fn function(incoming: &Incoming) -> Result<Option<&str>, Failure> {
     }
 }
 
-/// A value in a document.
-fn text(value: &impl Serialize) -> Result<String, Failure> {
-    serde_json::to_string(value)
-        .map_err(|error| Failure::Internal(format!("an answer cannot be written: {error}")))
-}
-
 /// An object that goes on: without its last brace.
-fn open_object(value: &impl Serialize) -> Result<String, Failure> {
-    let mut text = text(value)?;
+fn open_object(value: &impl Serialize) -> Vec<u8> {
+    let mut text = Vec::new();
+    put(value, &mut text);
     text.pop();
-    Ok(text)
+    text
 }
 
 /// Prints an element of a list. Plain values print into memory.

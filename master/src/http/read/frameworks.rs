@@ -1,5 +1,7 @@
 //! `/frameworks` (spec §6.2): all frameworks, or the one with an id. Next: `tasks.rs`.
 
+use std::sync::Arc;
+
 use axum::response::Response;
 use proto::convert::shown::unversioned::append_tasks;
 
@@ -8,25 +10,24 @@ use crate::http::document::{Document, Joined};
 use crate::http::error::Failure;
 use crate::http::incoming::Incoming;
 use crate::http::lists::Tasks;
-use crate::http::picture::Picture;
+use crate::http::picture::{Picture, Source};
 use crate::http::shapes::framework::{FrameworkShape, Standing};
 use crate::http::usage::Usage;
 
 pub(in crate::http) fn frameworks(
-    picture: &Picture<'_>,
+    source: &Arc<Source>,
     incoming: &Incoming,
 ) -> Result<Response, Failure> {
-    let wanted = incoming.query()?.get("framework_id").map(String::as_str);
+    let wanted = incoming.query()?.get("framework_id").cloned();
     document(incoming, |document| {
         document.text("{");
-        document.append(lists(picture, wanted)?);
+        document.gather(source, move |source| lists(&source.picture(), wanted.as_deref()));
         document.text("}");
-        Ok(())
     })
 }
 
 /// The lists of frameworks that `/state` has too.
-pub(in crate::http) fn lists(picture: &Picture<'_>, id: Option<&str>) -> Result<Document, Failure> {
+pub(in crate::http) fn lists(picture: &Picture<'_>, id: Option<&str>) -> Document {
     let (mut document, usage) = (Document::default(), &Usage::of(&picture.view.state));
     let live: Vec<_> = picture.frameworks().collect();
     let completed = picture.completed_frameworks().collect();
@@ -40,16 +41,16 @@ pub(in crate::http) fn lists(picture: &Picture<'_>, id: Option<&str>) -> Result<
             if place > 0 {
                 document.text(",");
             }
-            add(&mut document, &FrameworkShape { picture: *picture, usage, framework, standing })?;
+            add(&mut document, &FrameworkShape { picture: *picture, usage, framework, standing });
         }
     }
     document.text(r#"],"unregistered_frameworks":[]"#);
-    Ok(document)
+    document
 }
 
 /// A framework with its tasks, of which there may be very many.
-fn add(document: &mut Document, shape: &FrameworkShape<'_>) -> Result<(), Failure> {
-    document.text(open_object(shape)?);
+fn add(document: &mut Document, shape: &FrameworkShape<'_>) {
+    document.text(open_object(shape));
     let tasks = Tasks::of(&shape.picture, shape.framework);
     for (begin, list) in [
         (r#","tasks":["#, tasks.reachable),
@@ -60,5 +61,4 @@ fn add(document: &mut Document, shape: &FrameworkShape<'_>) -> Result<(), Failur
         document.tasks(list, Joined::ByCommas, append_tasks);
     }
     document.text("]}");
-    Ok(())
 }

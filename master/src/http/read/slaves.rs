@@ -11,13 +11,8 @@ use crate::state::Agent;
 
 /// All agents, or the one with this id: `slaves` and `recovered_slaves`, and in full the
 /// `unreachable_slaves` too, of which `/state` has the number under that name.
-pub(super) fn lists(
-    document: &mut Document,
-    source: &Arc<Source>,
-    slave_id: Option<&str>,
-    detail: Detail,
-) {
-    let picture = source.picture();
+pub(super) fn lists(source: &Arc<Source>, slave_id: Option<&str>, detail: Detail) -> Document {
+    let (mut document, picture) = (Document::default(), source.picture());
     let state = &picture.view.state;
     let is_wanted = |agent: &&Agent| slave_id.is_none_or(|id| agent.id.as_str() == id);
     let counted = || state.counted_agents().filter(is_wanted);
@@ -37,6 +32,7 @@ pub(super) fn lists(
         document.agents((source, unreachable), Joined::ByCommas, slave);
     }
     document.text("]");
+    document
 }
 
 #[cfg(test)]
@@ -55,7 +51,7 @@ mod tests {
         let lists = |slave_id, detail| -> Value {
             let mut document = Document::default();
             document.text("{");
-            super::lists(&mut document, &source, slave_id, detail);
+            document.append(super::lists(&source, slave_id, detail));
             document.text("}");
             serde_json::from_slice(&document.whole()).unwrap()
         };

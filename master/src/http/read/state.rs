@@ -12,7 +12,6 @@ use crate::http::App;
 use crate::http::about::{self, Version};
 use crate::http::error::Failure;
 use crate::http::incoming::Incoming;
-use crate::http::lists::side_by_side;
 use crate::http::picture::{Picture, Source};
 use crate::http::redirect::Standing as Leading;
 use crate::http::shapes::{self, Detail};
@@ -75,19 +74,13 @@ pub(in crate::http) fn state(
     source: &Arc<Source>,
     incoming: &Incoming,
 ) -> Result<Response, Failure> {
-    let picture = source.picture();
     document(incoming, |document| {
-        let begin = || -> Result<(), Failure> {
-            document.text(open_object(&head(app, &picture))?);
-            document.text(",");
-            slaves::lists(document, source, None, Detail::Summaries);
-            document.text(",");
-            Ok(())
-        };
-        let (begun, rest) = side_by_side(source, begin, || frameworks::lists(&picture, None));
-        document.append(begun.and(rest)?);
+        document.text(open_object(&head(app, &source.picture())));
+        document.text(",");
+        document.gather(source, |source| slaves::lists(source, None, Detail::Summaries));
+        document.text(",");
+        document.gather(source, |source| frameworks::lists(&source.picture(), None));
         document.text(r#","orphan_tasks":[]}"#);
-        Ok(())
     })
 }
 

@@ -28,7 +28,6 @@ pub(in crate::http) fn tasks(
     document(incoming, |document| {
         document.text(printed);
         document.text("]}");
-        Ok(())
     })
 }
 

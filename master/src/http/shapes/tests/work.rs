@@ -61,7 +61,7 @@ impl Scene {
 }
 
 fn frameworks(picture: &Picture<'_>) -> Value {
-    let lists = read::frameworks::lists(picture, None).unwrap().whole();
+    let lists = read::frameworks::lists(picture, None).whole();
     serde_json::from_slice(&[b"{", &lists[..], b"}"].concat()).unwrap()
 }
 
