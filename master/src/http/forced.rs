@@ -3,13 +3,13 @@
 //! decide anything else. Next: `execute.rs`.
 
 use resources::operation::Operation;
-use resources::resource::Resource;
 
 use super::App;
 use super::error::Failure;
 use super::incoming::Incoming;
 use super::permit::Asked;
 use crate::leader::Consistency;
+use crate::state::safeguards::name_of;
 
 /// Whether no operation gives up a volume that is unavailable, unless the caller insists.
 pub(super) async fn check(app: &App, incoming: &Incoming, asked: &[Asked]) -> Result<(), Failure> {
@@ -30,11 +30,10 @@ pub(super) async fn check(app: &App, incoming: &Incoming, asked: &[Asked]) -> Re
     for (position, (agent_id, operation)) in asked.iter().enumerate() {
         let Operation::Destroy { volumes } = operation else { continue };
         let Some(agent) = state.agent(agent_id) else { continue };
-        let names = |of: &Resource, other: &Resource| {
-            of.reservation_role() == other.reservation_role() && of.volume_id() == other.volume_id()
+        let is_gone = |name| !agent.is_available(&name);
+        let Some(volume) = volumes.iter().find(|it| name_of(it).is_some_and(is_gone)) else {
+            continue;
         };
-        let is_gone = |volume: &&Resource| agent.unavailable.iter().any(|of| names(of, volume));
-        let Some(volume) = volumes.iter().find(is_gone) else { continue };
         let text = format!(
             "Invalid DESTROY operation on agent {agent_id}: Persistent volume {volume} is \
              unavailable: its directory is missing or not the one that was made, and its data may \

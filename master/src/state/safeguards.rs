@@ -253,6 +253,7 @@ impl Agent {
     }
 }
 
-pub(super) fn name_of(volume: &Resource) -> Option<VolumeName> {
+/// None of what is no volume.
+pub(crate) fn name_of(volume: &Resource) -> Option<VolumeName> {
     Some((volume.reservation_role()?.clone(), volume.volume_id()?.clone()))
 }
