@@ -33,6 +33,8 @@ pub(crate) struct Sample {
     /// would be a new series for each.
     series: Option<Series>,
     pub(crate) value: f64,
+    /// Whether `mesos` holds the name of a role or of a framework.
+    pub(crate) names_a_tenant: bool,
 }
 
 /// A series of Prometheus.
@@ -54,7 +56,7 @@ enum Kind {
 impl Sample {
     fn gauge(family: &'static str, help: &'static str, value: f64) -> Self {
         let series = Series { family, help, kind: Kind::Gauge, labels: Vec::new() };
-        Self { mesos: None, series: Some(series), value }
+        Self { mesos: None, series: Some(series), value, names_a_tenant: false }
     }
     fn counter(family: &'static str, help: &'static str, value: u64) -> Self {
         Self::rising(family, help, count(value))
@@ -62,11 +64,15 @@ impl Sample {
     /// A counter of something that comes in fractions.
     fn rising(family: &'static str, help: &'static str, value: f64) -> Self {
         let series = Series { family, help, kind: Kind::Counter, labels: Vec::new() };
-        Self { mesos: None, series: Some(series), value }
+        Self { mesos: None, series: Some(series), value, names_a_tenant: false }
     }
     /// For Mesos' dashboards alone.
     fn only_mesos(name: impl Into<Cow<'static, str>>, value: f64) -> Self {
-        Self { mesos: Some(name.into()), series: None, value }
+        Self { mesos: Some(name.into()), series: None, value, names_a_tenant: false }
+    }
+    /// The same under the name of a role or of a framework.
+    fn of_tenant(name: String, value: f64) -> Self {
+        Self { names_a_tenant: true, ..Self::only_mesos(name, value) }
     }
     fn mesos(self, name: impl Into<Cow<'static, str>>) -> Self {
         Self { mesos: Some(name.into()), ..self }

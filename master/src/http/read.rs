@@ -116,8 +116,7 @@ pub(super) async fn samples(app: &App) -> Vec<Sample> {
 pub(super) async fn samples_for(app: &App, incoming: &Incoming) -> Vec<Sample> {
     let mut samples = samples(app).await;
     if may_read_metrics(app, incoming).is_err() {
-        let names_one = |name: &str| name.contains("/roles/") || name.contains("/frameworks/");
-        samples.retain(|sample| !sample.mesos.as_deref().is_some_and(names_one));
+        samples.retain(|sample| !sample.names_a_tenant);
     }
     samples
 }

@@ -154,7 +154,7 @@ fn calls(facts: &Facts) -> Vec<Sample> {
 fn of_one(framework: &FrameworkFacts, offers: OfferCounts, samples: &mut Vec<Sample>) {
     let prefix = format!("master/frameworks/{}/{}", escaped(&framework.name), framework.id);
     let mut put = |name: &str, value: f64| {
-        samples.push(Sample::only_mesos(format!("{prefix}/{name}"), value));
+        samples.push(Sample::of_tenant(format!("{prefix}/{name}"), value));
     };
     put("subscribed", flag(framework.is_subscribed));
     for (what, value) in of_offers(offers) {

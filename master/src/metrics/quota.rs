@@ -22,7 +22,7 @@ fn of_role(facts: &QuotaFacts) -> Vec<Sample> {
     for kind in kinds {
         let prefix = format!("allocator/mesos/quota/roles/{role}/resources/{kind}");
         let mut put = |name: &str, amount: Scalar| {
-            samples.push(Sample::only_mesos(format!("{prefix}/{name}"), amount.to_f64()));
+            samples.push(Sample::of_tenant(format!("{prefix}/{name}"), amount.to_f64()));
         };
         let consumed = consumed.get(kind);
         put("guarantee", quota.guarantees.get(kind));
