@@ -70,11 +70,17 @@ async fn volumes_are_protected_and_thrown_away() {
 
     // What is in the trash is offered to nobody, and offered again when it is restored.
     let mut stream = Stream::open(&volumes.leader, &subscribe(&json!({}))).await;
+    let framework_id = stream.subscribed().await;
     let has_volume = |event: &Value| event.to_string().contains("\"v1\"");
     hear(&mut stream, has_volume).await;
     assert_eq!(volumes.ask("TRASH", Some(3_600_000)).await.status, 200);
     hear(&mut stream, |event| event["type"] == "RESCIND").await;
     assert!(volumes.listed().await[0]["restorable_for"].as_f64().unwrap() > 3_000.0);
+    let why = json!({"type": "EXPLAIN", "explain": {"framework_id": {"value": framework_id}}});
+    until("the trash is named", async || {
+        call(&volumes.leader, "", &why).await.text.contains("\"the trash with disk(")
+    })
+    .await;
     assert_eq!(volumes.ask("RESTORE", None).await.status, 200);
     assert_eq!(volumes.listed().await[0]["restorable_for"], Value::Null);
     hear(&mut stream, has_volume).await;

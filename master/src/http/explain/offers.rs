@@ -76,12 +76,13 @@ impl Teller<'_> {
             Measure::Quota(bounds) => self.quota(&finding.role, free, bounds),
             Measure::Resources { minimum, taken } => {
                 let wanted: Vec<String> = minimum.0.iter().map(amounts).collect();
+                let agent = finding.agent_id.as_ref().and_then(|id| self.state.agent(id));
                 let reserved = taken.iter().filter(|(taker, _)| *taker == Taker::Reservations);
                 Told {
                     wanted: (!wanted.is_empty()).then(|| wanted.join(" or ")).into_iter().collect(),
                     available: free,
                     reserved: reserved.flat_map(|(_, part)| self.texts(part)).collect(),
-                    blocked_by: taken.iter().filter_map(|taken| self.taken(taken)).collect(),
+                    blocked_by: taken.iter().flat_map(|taken| self.taken(agent, taken)).collect(),
                     ..Told::default()
                 }
             }
@@ -119,15 +120,16 @@ impl Teller<'_> {
     }
 
     /// Who has what; reservations are told by themselves.
-    fn taken(&self, (taker, part): &(Taker, Resources)) -> Option<String> {
-        let who = match taker {
-            Taker::Tasks(framework_id) => format!("tasks of {}", self.name(framework_id)),
-            Taker::Offer(framework_id) => format!("an offer to {}", self.name(framework_id)),
-            Taker::Orders => "unconfirmed operations, trash, purges or lost volumes".to_owned(),
-            Taker::Reservations => return None,
+    fn taken(&self, agent: Option<&Agent>, (taker, part): &(Taker, Resources)) -> Vec<String> {
+        let holders = match taker {
+            Taker::Tasks(id) => vec![(format!("tasks of {}", self.name(id)), part.clone())],
+            Taker::Offer(id) => vec![(format!("an offer to {}", self.name(id)), part.clone())],
+            Taker::Orders => agent.map(kept_back).unwrap_or_default(),
+            Taker::Reservations => Vec::new(),
         };
-        let part = self.texts(part);
-        (!part.is_empty()).then(|| format!("{who} with {}", part.join("; ")))
+        let seen = holders.into_iter().map(|(who, part)| (who, self.texts(&part).join("; ")));
+        let seen = seen.filter(|(_, part)| !part.is_empty());
+        seen.map(|(who, part)| format!("{who} with {part}")).collect()
     }
 
     fn name(&self, framework_id: &FrameworkId) -> String {
@@ -139,6 +141,17 @@ impl Teller<'_> {
     fn texts(&self, resources: &Resources) -> Vec<String> {
         self.viewer.visible(resources).iter().map(ToString::to_string).collect()
     }
+}
+
+/// What keeps something of an agent from all offers. To the allocator these are all the same.
+fn kept_back(agent: &Agent) -> Vec<(String, Resources)> {
+    let mut holders = vec![
+        ("unconfirmed operations".to_owned(), agent.unconfirmed()),
+        ("the trash".to_owned(), agent.trashed().collect()),
+        ("unavailable volumes".to_owned(), agent.unavailable.iter().collect()),
+    ];
+    holders.extend(agent.claims().map(|(id, left)| (format!("purge {id}"), left.clone())));
+    holders
 }
 
 fn amounts(quantities: &Quantities) -> String {
