@@ -16,6 +16,7 @@ use clap::{Args, Command};
 use crate::cli;
 use crate::exit::Failure;
 use crate::flags::Process;
+use crate::interrupts::Interrupts;
 
 mod layout;
 mod leftovers;
@@ -98,7 +99,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (flags, _) = DEV.parse::<Flags>(argv)?;
     let dir = std::path::absolute(&flags.dir).map_err(|error| refused(&error))?;
     // Asked for before anything runs: a signal that comes early must not leave processes behind.
-    let mut interrupts = Interrupts::new()?;
+    let mut interrupts = Interrupts::new().map_err(|error| refused(&error))?;
     let start = start(&dir, &flags);
     let cluster = tokio::select! {
         cluster = start => cluster?,
@@ -235,28 +236,4 @@ fn lock(dir: &Path) -> Result<File, Failure> {
 
 fn refused(error: &dyn std::fmt::Display) -> Failure {
     Failure::Refused(format!("dev: {error:#}"))
-}
-
-/// The signals that end a cluster in the foreground.
-struct Interrupts([tokio::signal::unix::Signal; 3]);
-
-impl Interrupts {
-    fn new() -> Result<Self, Failure> {
-        use tokio::signal::unix::{SignalKind, signal};
-        let listen = |kind| signal(kind).map_err(|error| refused(&error));
-        Ok(Self([
-            listen(SignalKind::interrupt())?,
-            listen(SignalKind::terminate())?,
-            listen(SignalKind::hangup())?,
-        ]))
-    }
-
-    async fn next(&mut self) {
-        let [interrupt, terminate, hangup] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-        }
-    }
 }

@@ -18,6 +18,7 @@ mod drill;
 mod exit;
 mod files;
 mod flags;
+mod interrupts;
 mod pages;
 mod progress;
 mod telemetry;

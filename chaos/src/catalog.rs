@@ -246,7 +246,7 @@ impl Drill {
                 }
             }
             Self::QuietLeader => {
-                let options = quiet_leader::Options { dir, time: plan.time, hogs: 2 };
+                let options = quiet_leader::Options { dir, time: plan.time, hogs: 2, record };
                 let report = quiet_leader::run(options).await?;
                 let elections = report.elections.iter();
                 Result {

@@ -39,6 +39,8 @@ pub struct Notes {
     pub leads: Vec<Lead>,
     /// What was checked.
     pub checks: BTreeMap<Invariant, Checks>,
+    /// Whether somebody has ended the run before its time.
+    pub is_called_off: bool,
     /// The last accepted call, while there is load.
     accepted_at: Option<Duration>,
     /// Leads that belong to a history which the masters no longer have.
@@ -119,6 +121,7 @@ impl Default for Record {
             faults: Vec::new(),
             leads: Vec::new(),
             checks: BTreeMap::new(),
+            is_called_off: false,
             accepted_at: None,
             forgotten_leads: 0,
         })))
@@ -136,6 +139,23 @@ impl Record {
     #[must_use]
     pub fn now(&self) -> Duration {
         self.0.lock().begun.elapsed()
+    }
+
+    /// Nothing more is to be broken: drills judge what there is, and clean up.
+    pub fn call_off(&self) {
+        self.0.lock().is_called_off = true;
+    }
+
+    /// Whether the run was not called off.
+    #[must_use]
+    pub fn goes_on(&self) -> bool {
+        !self.0.lock().is_called_off
+    }
+
+    /// The numbers of so many rounds, from 1, while the run goes on.
+    pub fn rounds(&self, count: usize) -> impl Iterator<Item = usize> + use<> {
+        let record = self.clone();
+        (1..=count).take_while(move |_| record.goes_on())
     }
 
     /// One call that wanted a change has ended.

@@ -1,6 +1,7 @@
 //! `holdfast drill list` and `holdfast drill run`: several drills one after the other, on a cluster
 //! of their own if there is none, and one report of all.
 
+use std::convert::Infallible;
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -19,6 +20,7 @@ use crate::cli;
 use crate::dev;
 use crate::exit::Failure;
 use crate::flags::Process;
+use crate::interrupts::Interrupts;
 use crate::progress::Progress;
 
 /// How long the monitor waits for a master.
@@ -76,8 +78,13 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (flags, _) = RUN.parse::<Flags>(argv)?;
     let drills = chosen(&flags.names)?;
     let dir = std::path::absolute(&flags.dir).map_err(|error| refused(&error))?;
+    let interrupts = Interrupts::new().map_err(|error| refused(&error))?;
     let is_own = start(&dir).await?;
-    let run = all(&flags, &drills, &dir).await;
+    let record = Record::default();
+    let run = tokio::select! {
+        run = all(&flags, &drills, &dir, &record) => run,
+        Err(failure) = heed(interrupts, &record) => Err(failure),
+    };
     if is_own {
         dev::run(&["stop".to_owned(), format!("--dir={}", dir.display())]).await?;
     }
@@ -89,6 +96,17 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
         cli::print(&format!("report: {}\n", path.display()))?;
     }
     end(&run)
+}
+
+/// The first signal calls the run off; after the second nobody waits for its end.
+async fn heed(mut interrupts: Interrupts, record: &Record) -> Result<Infallible, Failure> {
+    interrupts.next().await;
+    record.call_off();
+    tracing::info!(
+        "the round is brought to its end and the cluster put in order; Ctrl-C skips that"
+    );
+    interrupts.next().await;
+    Err(refused(&"interrupted twice: what was broken may still be; see: holdfast dev stop"))
 }
 
 fn chosen(names: &[String]) -> Result<Vec<Drill>, Failure> {
@@ -131,7 +149,7 @@ async fn start(dir: &Path) -> Result<bool, Failure> {
     Ok(true)
 }
 
-async fn all(flags: &Flags, drills: &[Drill], dir: &Path) -> Result<Run, Failure> {
+async fn all(flags: &Flags, drills: &[Drill], dir: &Path, record: &Record) -> Result<Run, Failure> {
     let seed = flags.seed.unwrap_or_else(|| rand::rng().random());
     let cluster = Cluster::open(dir).map_err(|error| refused(&error))?;
     let members = cluster.members().map(|member| cluster.name(member)).collect();
@@ -139,12 +157,11 @@ async fn all(flags: &Flags, drills: &[Drill], dir: &Path) -> Result<Run, Failure
         .and_then(|client| client.within(LOOK_TIME))
         .map_err(|error| refused(&error))?;
     drop(cluster);
-    let record = Record::default();
     let (begun, began) = (SystemTime::now(), record.now());
     let monitor = Monitor::start(dir, client, record.clone());
     let mut parts = Vec::new();
     let weights: u32 = drills.iter().map(|drill| drill.weight()).sum();
-    for drill in drills {
+    for drill in drills.iter().take_while(|_| record.goes_on()) {
         let time = flags.minutes * drill.weight() / weights.max(1);
         let plan = Plan { dir: dir.to_owned(), seed, time, record: record.clone() };
         cli::print(&format!("{}: about {} s\n", drill.name(), time.as_secs()))?;
@@ -218,6 +235,7 @@ fn end(run: &Run) -> Result<(), Failure> {
     let (faults, count) = (run.notes.faults.len(), violations.len());
     cli::print(&format!("{faults} faults, {operations} operations checked, {count} violations\n"))?;
     match violations.first() {
+        None if run.notes.is_called_off => Err(refused(&"interrupted")),
         None => Ok(()),
         Some(first) => Err(Failure::Refused(format!(
             "drill run: {} violations; the first: {first}; again: {}",

@@ -74,8 +74,12 @@ pub(super) async fn replace(argv: &[String]) -> Result<(), Failure> {
 
 pub(super) async fn quiet(argv: &[String]) -> Result<(), Failure> {
     let (flags, _) = QUIET.parse::<Quiet>(argv)?;
-    let options =
-        quiet_leader::Options { dir: flags.dir, time: flags.time, hogs: number(flags.hogs) };
+    let options = quiet_leader::Options {
+        dir: flags.dir,
+        time: flags.time,
+        hogs: number(flags.hogs),
+        record: Record::default(),
+    };
     let report = quiet_leader::run(options)
         .await
         .map_err(|error| Failure::Refused(format!("drill quiet-leader: {error:#}")))?;

@@ -3,13 +3,14 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Output;
+use std::process::{Output, Stdio};
 
 use chaos::client::Outcome;
+use chaos::process::{self, Signal};
 use chaos::wait;
 use serde_json::Value;
 
-use crate::harness::{DEADLINE, Dev, assert_success, errors, holdfast, operator_call};
+use crate::harness::{DEADLINE, Dev, assert_success, command, errors, holdfast, operator_call};
 
 #[tokio::test]
 async fn leader_kill_finds_nothing() {
@@ -104,6 +105,28 @@ async fn storm_finds_nothing() {
     assert!(said.contains(" operations checked, 0 violations"), "{said}");
     let page = fs::read_to_string(&report).unwrap();
     assert!(page.contains("Nothing was lost") && page.contains("<svg"), "{page}");
+}
+
+/// Ctrl-C once left a storm's lines cut, and was not heard at all by a run with its own cluster.
+#[tokio::test]
+async fn interrupted_run_leaves_the_cluster_in_order() {
+    let dev = Dev::start(3, 1);
+    let dir = dev.dir();
+    let mut run = command(&["drill", "run", "leader-hunt", "storm", "--minutes=60", "--dir"]);
+    let run = run.arg(&dir).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    wait::until("the first kill", DEADLINE, async || {
+        let is_whole = dev.cluster.members().all(|member| dev.cluster.is_alive(member));
+        if is_whole { Err("all live".to_owned()) } else { Ok(()) }
+    })
+    .await
+    .unwrap();
+    process::signal(run.id(), Signal::INT).unwrap();
+    let output = run.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(said.contains(" checked, 0 violations") && !said.contains("storm:"), "{said}");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(errors(&output).contains("drill run: interrupted"), "{}", errors(&output));
+    assert_eq!(dev.read("/api/v1/reservations").await, Value::Array(Vec::new()));
 }
 
 /// Somebody takes reserved disk away behind the drill's back, as a master would that loses what it

@@ -129,7 +129,7 @@ impl Ground {
         end: impl AsyncFnOnce(&mut Self, &mut S) -> anyhow::Result<()>,
     ) -> Report {
         let mut report = Report { seed: self.seed, ..Report::default() };
-        for round in 1..=rounds {
+        for round in self.record.rounds(rounds) {
             if self.until.is_some_and(|until| Instant::now() >= until) {
                 break;
             }

@@ -75,7 +75,7 @@ async fn tide(
     violations.extend(lost);
 
     let mut accepted = reserved + send(ground, "UNRESERVE", steps.clone(), LABEL_BYTES).await?;
-    while file_bytes(ground)? > FILE_BYTES_MAX {
+    while file_bytes(ground)? > FILE_BYTES_MAX && ground.record.goes_on() {
         if accepted > CHURN_MAX {
             violations.push(format!("the files have not shrunk after {accepted} operations"));
             break;

@@ -76,7 +76,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let seed = options.seed.unwrap_or_else(|| rand::rng().random());
     let mut report = Report { seed, ..Report::default() };
     let mut drill = Drill::prepare(&options, seed).await?;
-    for round in 1..=options.rounds {
+    for round in options.record.rounds(options.rounds) {
         match drill.round(round).await {
             Ok(done) => {
                 tracing::info!(

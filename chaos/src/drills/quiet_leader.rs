@@ -19,6 +19,7 @@ use crate::cluster::{Cluster, Member};
 use crate::drills::workload::Workload;
 use crate::history::{Change, Object};
 use crate::observe;
+use crate::record::Record;
 use crate::wait;
 
 /// How long any state may take to come about.
@@ -36,6 +37,8 @@ pub struct Options {
     pub time: Duration,
     /// Threads that compute without a pause.
     pub hogs: usize,
+    /// The run that it is part of.
+    pub record: Record,
 }
 
 /// A term that began while nothing was broken.
@@ -159,7 +162,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let (mut last, mut acknowledged_at) = (report.term, begun);
     let subject = (0, Object::Mark { label: format!("quiet-{}", std::process::id()) });
     let mut change = Change::Make;
-    while begun.elapsed() < options.time || change == Change::Remove {
+    while (begun.elapsed() < options.time && options.record.goes_on()) || change == Change::Remove {
         let call = workload.call(&subject, change);
         let answer = workload.attempt(&mut target, &call).await?;
         match answer.outcome {

@@ -111,7 +111,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut drill = Drill::prepare(&options, seed).await?;
     let masters = drill.cluster.layout().masters.len();
     ensure!(masters == VOTERS, "the cluster has {masters} masters, the drill begins with {VOTERS}");
-    for round in 1..=options.rounds {
+    for round in options.record.rounds(options.rounds) {
         if let Err(error) = replace_all(&mut drill, round, &mut report).await {
             report.violations.push(format!("round {round} did not end: {error:#}"));
             break;

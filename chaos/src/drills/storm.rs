@@ -168,7 +168,7 @@ impl Storm {
     async fn break_things(&self, ground: &mut Ground) -> anyhow::Result<usize> {
         let end = Instant::now() + self.round_time;
         let mut count = 0;
-        while Instant::now() < end {
+        while Instant::now() < end && ground.record.goes_on() {
             // The calm is one in which somebody leads.
             ground.leader().await?;
             if self.weather == Weather::Hunt {

@@ -75,7 +75,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     drill.framework.subscribe().await?;
     let each = options.tasks.checked_div(2 * options.rounds).unwrap_or_default().max(1);
     drill.launch(options.tasks - each * options.rounds).await?;
-    for round in 1..=options.rounds {
+    for round in options.record.rounds(options.rounds) {
         match drill.round(round, each).await {
             Ok(done) => {
                 tracing::info!("round {round}/{}: {done}", options.rounds);
