@@ -20,7 +20,7 @@ use rand::Rng as _;
 use tokio::task::JoinSet;
 
 use self::books::Books;
-use self::customer::{Customer, Done, Town};
+use self::customer::{Customer, Done, Hours, Town};
 use self::fault::{Fault, View};
 use self::lists::Memory;
 use super::ground::{self, DEADLINE, Ground};
@@ -124,12 +124,11 @@ async fn one(ground: &mut Ground, storm: &mut Storm, round: usize) -> anyhow::Re
 
     let town = storm.books.town(ground, round)?;
     let customers = settle_in(ground, &town);
-    ground.record.load_begins();
-    let faults = storm.break_things(ground).await;
+    town.announce(Hours::Open);
+    let faults = storm.break_things(ground, &town).await;
     // Also when that went wrong: whoever cleans up needs whole lines.
     storm.web.as_ref().map_or(Ok(()), Web::heal)?;
-    town.close();
-    ground.record.load_ends();
+    town.announce(Hours::Closed);
     let done = leave(customers).await?;
     let faults = faults?;
 
@@ -165,14 +164,17 @@ async fn leave(mut customers: JoinSet<Vec<Done>>) -> anyhow::Result<Vec<Done>> {
 
 impl Storm {
     /// Breaks one thing after the other for the time of a round, and mends all; gives how many.
-    async fn break_things(&self, ground: &mut Ground) -> anyhow::Result<usize> {
+    async fn break_things(&self, ground: &mut Ground, town: &Town) -> anyhow::Result<usize> {
         let end = Instant::now() + self.round_time;
         let mut count = 0;
         while Instant::now() < end && ground.record.goes_on() {
             // The calm is one in which somebody leads.
             ground.leader().await?;
             if self.weather == Weather::Hunt {
+                // Calls that meet no kill only make the next start longer.
+                town.announce(Hours::Break);
                 ground.masters_ready().await?;
+                town.announce(Hours::Open);
             }
             let calm = self.weather.calm(&mut ground.rng);
             wait::some(calm).await;

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::sync::watch;
 
-use super::customer::{Done, Keys, Place, Town};
+use super::customer::{Done, Hours, Keys, Place, Town};
 use super::wire;
 use crate::account::{Account, Call, Move};
 use crate::client::{Client, Outcome};
@@ -104,7 +104,7 @@ impl Books {
             keys: Arc::clone(&self.keys),
             record: ground.record.clone(),
             epoch: self.epoch,
-            is_closed: AtomicBool::new(false),
+            hours: watch::Sender::new(Hours::Break),
             complaints: Mutex::new(Vec::new()),
         }))
     }

@@ -3,13 +3,14 @@
 //! Next: `wire.rs`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::Value;
+use tokio::sync::watch;
 
 use super::wire;
 use crate::account::{Account, Call, Move, Told};
@@ -74,6 +75,17 @@ pub(super) struct Place {
     pub(super) is_bank: bool,
 }
 
+/// What customers do after the call that they are at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Hours {
+    /// They make the next one.
+    Open,
+    /// They wait.
+    Break,
+    /// They leave.
+    Closed,
+}
+
 /// What the customers of a round share.
 #[derive(Debug)]
 pub(super) struct Town {
@@ -89,7 +101,7 @@ pub(super) struct Town {
     pub(super) keys: Arc<Keys>,
     pub(super) record: Record,
     pub(super) epoch: Instant,
-    pub(super) is_closed: AtomicBool,
+    pub(super) hours: watch::Sender<Hours>,
     /// What a customer found wrong by itself.
     pub(super) complaints: Mutex<Vec<String>>,
 }
@@ -103,13 +115,22 @@ pub(super) struct Done {
 }
 
 impl Town {
-    /// Customers leave after the call that they are at.
-    pub(super) fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
+    pub(super) fn announce(&self, hours: Hours) {
+        self.hours.send_replace(hours);
+        match hours {
+            Hours::Open => self.record.load_begins(),
+            Hours::Break | Hours::Closed => self.record.load_ends(),
+        }
     }
 
     fn is_closed(&self) -> bool {
-        self.is_closed.load(Ordering::Relaxed)
+        *self.hours.borrow() == Hours::Closed
+    }
+
+    /// Waits for the end of a break.
+    async fn is_open(&self) -> bool {
+        let mut hours = self.hours.subscribe();
+        hours.wait_for(|it| *it != Hours::Break).await.is_ok_and(|it| *it == Hours::Open)
     }
 
     fn now(&self) -> Duration {
@@ -147,7 +168,7 @@ impl Customer {
     }
 
     pub(super) async fn run(mut self) -> Vec<Done> {
-        while !self.town.is_closed() {
+        while self.town.is_open().await {
             if self.rng.random_ratio(1, 16) {
                 self.look().await;
             } else {

@@ -79,7 +79,7 @@ impl Weather {
             Self::Storm => rng.random_range(200..1_500),
             Self::Partitions => rng.random_range(1_000..4_000),
             Self::Kills => 1_500,
-            Self::Hunt => rng.random_range(0..60),
+            Self::Hunt => rng.random_range(0..40),
         })
     }
 
