@@ -154,6 +154,16 @@ pub(super) struct Customer {
     rng: StdRng,
     target: String,
     done: Vec<Done>,
+    receipt: Option<Receipt>,
+}
+
+/// A call under a key with its answer, for the next leader to confirm.
+struct Receipt {
+    master: String,
+    path: &'static str,
+    key: String,
+    body: Value,
+    reply: Reply,
 }
 
 /// What to ask for: moves on accounts, all together.
@@ -164,7 +174,7 @@ impl Customer {
         let mut rng = StdRng::seed_from_u64(seed);
         let masters = &town.workload.masters;
         let target = masters[rng.random_range(0..masters.len())].clone();
-        Self { town, rng, target, done: Vec::new() }
+        Self { town, rng, target, done: Vec::new(), receipt: None }
     }
 
     pub(super) async fn run(mut self) -> Vec<Done> {
@@ -268,15 +278,27 @@ impl Customer {
                 }
             };
             self.remember(&wish, told, begun, Some(ended));
-            if let Some(key) = key.filter(|_| self.rng.random_ratio(1, 4)) {
-                self.ask_again(path, &key, &body, &reply).await;
+            let receipt = |key| Receipt { master: self.target.clone(), path, key, body, reply };
+            return self.compare_receipts(key.map(receipt)).await;
+        }
+    }
+
+    /// Who has just answered is shown the last receipt of another master, and now and then its own.
+    async fn compare_receipts(&mut self, new: Option<Receipt>) {
+        if let Some(old) = self.receipt.take_if(|old| old.master != self.target) {
+            self.ask_again(&old).await;
+        }
+        if let Some(new) = new {
+            if self.rng.random_ratio(1, 4) {
+                self.ask_again(&new).await;
             }
-            return;
+            self.receipt = Some(new);
         }
     }
 
     /// The same call under the same key must be answered the same.
-    async fn ask_again(&mut self, path: &str, key: &str, body: &Value, first: &Reply) {
+    async fn ask_again(&self, receipt: &Receipt) {
+        let Receipt { path, key, body, reply: first, .. } = receipt;
         let again = self.town.client.ask(&self.target, path, Some(key), body).await;
         if let Outcome::NotExecuted { .. } | Outcome::Unknown { .. } = again.outcome {
             return;
