@@ -14,6 +14,8 @@ mod events;
 mod failover;
 mod figures;
 mod load;
+mod meter;
+mod offers;
 mod processor;
 mod read;
 mod reserve;

@@ -13,6 +13,8 @@ use chaos::{observe, wait};
 use serde_json::json;
 
 use super::load::{self, Storm, Tasks};
+use super::meter::Meter;
+use super::offers::Decliners;
 use super::swarm::Swarm;
 use crate::exit::Failure;
 use crate::flags::Process;
@@ -28,6 +30,9 @@ const FILES_APART: u64 = 5;
 /// Agents on one connection, where each cannot have its own. While they look for the leader they
 /// hold one to each master, so that as many as the system allows would be too many.
 const SHARING: u32 = 100;
+
+/// How often each agent is offered to frameworks that decline.
+const CYCLES: usize = 5;
 
 /// How often the state is read in each form.
 const READS: usize = 7;
@@ -62,6 +67,9 @@ struct Flags {
     /// Tasks on each agent
     #[arg(long, value_name = "N", default_value = "10")]
     tasks: u32,
+    /// Frameworks that are offered all agents some times, and decline
+    #[arg(long, value_name = "N", default_value = "0")]
+    frameworks: u32,
     /// Connections that the agents share, one each by default; one for a hundred where the
     /// system allows too few open files
     #[arg(long, value_name = "N")]
@@ -85,6 +93,7 @@ struct Bench {
     count: usize,
     reservations: usize,
     tasks: usize,
+    frameworks: usize,
     connections: usize,
     idle: Option<Duration>,
 }
@@ -107,6 +116,7 @@ impl Bench {
             count: number(flags.count),
             reservations: number(flags.reservations),
             tasks: number(flags.tasks),
+            frameworks: number(flags.frameworks),
             connections: connections(flags)?,
             idle: flags.idle.map(|seconds| Duration::from_secs(u64::from(seconds))),
         })
@@ -114,8 +124,8 @@ impl Bench {
 
     async fn run(mut self) -> Result<(), String> {
         let leader = self.leader().await?;
-        let mut kilobytes = self.resident(leader)?;
-        say(&format!("leader: master {leader}, {kilobytes} KiB resident", leader = leader + 1))?;
+        let meter = self.meter(leader)?;
+        say(&format!("leader: master {}, {} KiB resident", leader + 1, meter.kibibytes))?;
 
         let begin = Instant::now();
         let mut swarm = Swarm::start(self.count, self.connections, &self.cluster.masters())
@@ -127,7 +137,7 @@ impl Bench {
             self.count,
             spread(&times)
         ))?;
-        self.tell_memory(leader, &mut kilobytes, self.count, "agent")?;
+        self.tell_cost(leader, &meter, self.count, "agent")?;
         say(&format!("emulator: {} B for each agent", self.emulator_bytes()?))?;
         if let Some(idle) = self.idle {
             self.rest(leader, idle).await?;
@@ -137,7 +147,8 @@ impl Bench {
 
         let address = self.cluster.masters()[leader].clone();
         let ids = self.agent_ids(&address).await?;
-        let begin = Instant::now();
+        self.offer(leader).await?;
+        let (begin, meter) = (Instant::now(), self.meter(leader)?);
         let masters = self.cluster.masters();
         load::reservations(&self.client, &masters, &ids, self.reservations).await?;
         let committed = begin.elapsed();
@@ -148,19 +159,35 @@ impl Bench {
             committed.as_secs_f64(),
             begin.elapsed().as_secs_f64()
         ))?;
-        self.tell_memory(leader, &mut kilobytes, sum, "reservation")?;
+        self.tell_cost(leader, &meter, sum, "reservation")?;
 
         let begin = Instant::now();
         let (leader, mut tasks) = self.subscribe().await?;
+        let meter = self.meter(leader)?;
         tasks.launch(ids.len(), self.tasks).await?;
         let sum = ids.len() * self.tasks;
         say(&format!("{sum} tasks run after {:.2} s", begin.elapsed().as_secs_f64()))?;
-        self.tell_memory(leader, &mut kilobytes, sum, "task")?;
+        self.tell_cost(leader, &meter, sum, "task")?;
         self.read_state(leader).await?;
 
         self.change_leader(leader, &mut swarm, &ids).await?;
         swarm.end().await;
         Ok(())
+    }
+
+    /// What an offer costs the leader, with its end.
+    async fn offer(&self, leader: usize) -> Result<(), String> {
+        if self.frameworks == 0 {
+            return Ok(());
+        }
+        let address = &self.cluster.masters()[leader];
+        let mut frameworks = Decliners::subscribe(&self.client, address, self.frameworks).await?;
+        // The first offers went to who came first.
+        frameworks.decline(2 * self.count).await?;
+        let meter = self.meter(leader)?;
+        let offers = frameworks.decline(CYCLES * self.count).await?;
+        say(&format!("{offers} offers to {} frameworks", self.frameworks))?;
+        self.tell_cost(leader, &meter, offers, "offer")
     }
 
     /// A framework at whoever leads by now, on a machine that may be too busy for one leader.
@@ -228,6 +255,9 @@ impl Bench {
         {
             say(&format!("{} RESERVE begun {when}: {}", times.len(), spread(&times)))?;
         }
+        if let Some((begun, _)) = calls.iter().max_by_key(|(_, took)| *took) {
+            say(&format!("the slowest began {begun:.1?} after the kill"))?;
+        }
         // The leader publishes its counts from time to time.
         let waited = wait::until("the leader has counted all agents", DEADLINE, async || {
             let is_wanted = |name: &str| name.starts_with(REGISTRATIONS);
@@ -257,11 +287,10 @@ impl Bench {
 
     /// What the leader does for agents that want nothing.
     async fn rest(&self, leader: usize, idle: Duration) -> Result<(), String> {
-        let (before, begin) = (self.cpu_ticks(leader)?, Instant::now());
+        let (meter, begin) = (self.meter(leader)?, Instant::now());
         wait::some(idle).await;
-        let ticks = self.cpu_ticks(leader)? - before;
-        // The system counts in hundredths of a second.
-        let percent = f64::from(ticks) / begin.elapsed().as_secs_f64();
+        let (_, spent) = meter.read()?;
+        let percent = 100.0 * spent.div_duration_f64(begin.elapsed());
         say(&format!("leader: {percent:.1} % of a processor while all agents are idle"))?;
         say(&format!("leader: {} KiB resident", self.resident(leader)?))
     }
@@ -303,7 +332,7 @@ impl Bench {
 
     /// What a master holds in memory, in KiB.
     fn resident(&self, master: usize) -> Result<u64, String> {
-        pages::kibibytes(&self.cluster.pid(Member::Master(master)).to_string(), "VmRSS")
+        Ok(self.meter(master)?.kibibytes)
     }
 
     /// What this process holds for each agent.
@@ -312,29 +341,19 @@ impl Bench {
         Ok(pages::kibibytes("self", "VmRSS")? * 1024 / count)
     }
 
-    /// Processor time that a master has used.
-    fn cpu_ticks(&self, master: usize) -> Result<u32, String> {
-        let path = format!("/proc/{}/stat", self.cluster.pid(Member::Master(master)));
-        let text = std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
-        // The name before it may hold anything, but for its closing bracket.
-        let fields = text.rsplit_once(')').map(|(_, rest)| rest.split_whitespace());
-        let times =
-            fields.map(|fields| fields.skip(11).take(2).filter_map(|f| f.parse::<u32>().ok()));
-        times.map(Iterator::sum).ok_or_else(|| format!("{path} names no times"))
+    fn meter(&self, master: usize) -> Result<Meter, String> {
+        Meter::start(self.cluster.pid(Member::Master(master)))
     }
 
-    fn tell_memory(
+    fn tell_cost(
         &self,
         leader: usize,
-        before: &mut u64,
+        meter: &Meter,
         count: usize,
         noun: &str,
     ) -> Result<(), String> {
-        let now = self.resident(leader)?;
-        let grown = now.saturating_sub(*before) * 1024;
-        *before = now;
-        let Some(each) = grown.checked_div(count as u64) else { return Ok(()) };
-        say(&format!("leader: {now} KiB resident, {each} B more per {noun}"))
+        let Some(cost) = meter.for_each(count, noun)? else { return Ok(()) };
+        say(&format!("leader: {cost}; {} KiB resident", self.resident(leader)?))
     }
 }
 

@@ -27,7 +27,7 @@ static KEYS: AtomicU64 = AtomicU64::new(0);
 const IN_FLIGHT: usize = 8;
 
 /// Without an event for so long the tasks count as stuck.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Calls of the framework in flight.
 const CALLS: usize = 64;
@@ -76,7 +76,7 @@ pub(super) async fn reservations(
 
 type Ended = Result<Result<(), String>, tokio::task::JoinError>;
 
-fn joined(ended: Option<Ended>) -> Result<(), String> {
+pub(super) fn joined(ended: Option<Ended>) -> Result<(), String> {
     ended.map_or(Ok(()), |ended| ended.map_err(|error| error.to_string())?)
 }
 
@@ -198,18 +198,7 @@ pub(super) struct Tasks {
 impl Tasks {
     /// A framework at the leader.
     pub(super) async fn subscribe(client: &Client, address: &str) -> Result<Self, String> {
-        let call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": {
-            "user": "root", "name": "bench", "principal": ROLE, "roles": [ROLE],
-            "checkpoint": true, "failover_timeout": 3600.0,
-            "capabilities": [{"type": "MULTI_ROLE"}, {"type": "RESERVATION_REFINEMENT"},
-                {"type": "PARTITION_AWARE"}]}}});
-        let mut stream = match client.subscribe(address, &call).await {
-            Subscribed::Open(stream) => stream,
-            other => return Err(format!("SUBSCRIBE: {other:?}")),
-        };
-        let event = next(&mut stream).await?;
-        let id = event["subscribed"]["framework_id"]["value"].as_str();
-        let framework_id = id.ok_or_else(|| format!("SUBSCRIBE: {event}"))?.to_owned();
+        let (framework_id, stream) = subscribe(client, address, ROLE, 3_600).await?;
         let permits = Arc::new(Semaphore::new(CALLS));
         Ok(Self { client: client.clone(), framework_id, stream, permits })
     }
@@ -305,7 +294,29 @@ impl Progress {
     }
 }
 
-async fn next(stream: &mut Subscription) -> Result<Value, String> {
+/// A new framework: its id and its stream.
+pub(super) async fn subscribe(
+    client: &Client,
+    address: &str,
+    role: &str,
+    failover_seconds: u32,
+) -> Result<(String, Box<Subscription>), String> {
+    let call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": {
+        "user": "root", "name": "bench", "principal": ROLE, "roles": [role],
+        "checkpoint": true, "failover_timeout": failover_seconds,
+        "capabilities": [{"type": "MULTI_ROLE"}, {"type": "RESERVATION_REFINEMENT"},
+            {"type": "PARTITION_AWARE"}]}}});
+    let mut stream = match client.subscribe(address, &call).await {
+        Subscribed::Open(stream) => stream,
+        other => return Err(format!("SUBSCRIBE: {other:?}")),
+    };
+    let event = next(&mut stream).await?;
+    let id = event["subscribed"]["framework_id"]["value"].as_str();
+    let framework_id = id.ok_or_else(|| format!("SUBSCRIBE: {event}"))?.to_owned();
+    Ok((framework_id, stream))
+}
+
+pub(super) async fn next(stream: &mut Subscription) -> Result<Value, String> {
     match timeout(SILENCE_MAX, stream.next()).await {
         Ok(Ok(Some(event))) => Ok(event),
         Ok(Ok(None)) => Err("the stream of the framework ended".to_owned()),

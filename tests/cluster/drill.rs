@@ -228,13 +228,18 @@ async fn benches_of_calls_leave_everything_as_it_was() {
 async fn s02_a_herd_of_agents_comes_back_without_a_log_entry() {
     let dev = Dev::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
     let dir = dev.dir();
-    let counts = ["--count=20", "--reservations=2", "--tasks=2"];
+    let counts = ["--count=20", "--reservations=2", "--tasks=2", "--frameworks=3"];
     let output =
         holdfast(&[&["bench", "agents", "--dir", dir.to_str().unwrap()][..], &counts].concat());
     let numbers = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{numbers}{}", errors(&output));
     // An agent of a busy machine may have come back more than once; none has changed.
-    for line in ["40 tasks run", "20 agents registered again", "new_or_changed: 0"] {
+    for line in [
+        "offers to 3 frameworks",
+        "40 tasks run",
+        "20 agents registered again",
+        "new_or_changed: 0",
+    ] {
         assert!(numbers.contains(line), "{line}: {numbers}");
     }
 }
