@@ -41,10 +41,15 @@ mod world;
 
 use std::time::Duration;
 
+use mimalloc::MiMalloc;
 use rustix::time::{ClockId, clock_gettime};
 
 use climate::Climate;
 use world::World;
+
+/// As in the shipped program.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Seeds that every seed's test runs when nobody asks for more.
 const SEEDS: u64 = 6;
