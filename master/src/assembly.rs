@@ -91,7 +91,7 @@ pub(crate) async fn start_node(config: &Config, world: World) -> Result<Node<Rep
 
 /// Everything that is served on the public port.
 pub(crate) fn service(handle: &Handle, config: &Arc<Config>) -> Service {
-    let agents = grpc::service(handle.clone(), config);
+    let agents = grpc::Agents::new(handle.clone(), config);
     Service::new(Arc::new(App::new(handle.clone(), Arc::clone(config))), agents)
 }
 

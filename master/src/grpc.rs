@@ -1,34 +1,39 @@
 //! The agents' gRPC edge: authentication, and messages between a stream and its session. Must
-//! not decide anything about what is said. Next: `http/mod.rs`, which serves it on the public
-//! listener.
+//! not decide anything about what is said. Next: `grpc/frames.rs`, `grpc/queue.rs`.
 
+mod frames;
 mod queue;
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::convert::agent::master_to_wire;
-use proto::holdfast::agent::agent_service_server::{AgentService, AgentServiceServer};
-use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
+use axum::body::Body;
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Request, Response};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use prost::Message as _;
+use proto::holdfast::agent::AgentEnvelope;
+use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
 use resources::id::Principal;
 use resources::message::AgentMessage;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::{MetadataMap, MetadataValue};
-use tonic::{Extensions, Request, Response, Status, Streaming};
+use tonic::server::NamedService;
+use tonic::{Extensions, Status};
 
-use self::queue::Queue;
+use self::frames::{Inbound, Outbound};
+use self::queue::{Place, Queue};
 use crate::auth::{Authenticator, Authorizer};
 use crate::config::Config;
 use crate::http::Certified;
-use crate::leader::{Fenced, Handle, Leadership, Session};
+use crate::leader::{Handle, Leadership, Session};
 use crate::state::command::SourceAddr;
 
-/// Largest message of an agent: its registration holds everything that it declares.
-const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// The one method of the service.
+const SESSION: &str = "/holdfast.agent.AgentService/Session";
 /// How long an agent waits for a leader to be known, well below its own patience.
 const ELECTION_TIME_MAX: Duration = Duration::from_millis(250);
 /// Metadata that names the leader to who asked another master.
@@ -37,22 +42,7 @@ pub(crate) const LEADER: &str = "holdfast-leader";
 /// Metadata that tells an agent how many milliseconds to wait when it has lost this session.
 const RETURN_AFTER: &str = "holdfast-return-after-ms";
 
-/// The service that agents open their sessions on.
-#[must_use]
-pub(crate) fn service(handle: Handle, config: &Config) -> AgentServiceServer<Agents> {
-    let agents = Agents {
-        handle,
-        authenticator: config.authenticator.clone(),
-        authorizer: config.authorizer.clone(),
-        wants_certificates: config.identities.certifies_agents,
-        queue: Queue::new(config.agent_ping_timeout),
-    };
-    AgentServiceServer::new(agents)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
-}
-
-/// The implementation of `holdfast.agent.AgentService`.
+/// `holdfast.agent.AgentService`, on which agents open their sessions.
 pub(crate) struct Agents {
     handle: Handle,
     authenticator: Authenticator,
@@ -61,7 +51,58 @@ pub(crate) struct Agents {
     queue: Arc<Queue>,
 }
 
+impl NamedService for Agents {
+    const NAME: &'static str = SERVICE_NAME;
+}
+
 impl Agents {
+    pub(crate) fn new(handle: Handle, config: &Config) -> Self {
+        Self {
+            handle,
+            authenticator: config.authenticator.clone(),
+            authorizer: config.authorizer.clone(),
+            wants_certificates: config.identities.certifies_agents,
+            queue: Queue::new(config.agent_ping_timeout),
+        }
+    }
+
+    /// Answers a call of the service.
+    pub(crate) async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+        match request.uri().path() {
+            SESSION => self.session(request).await.unwrap_or_else(Status::into_http),
+            _ => Status::unimplemented("").into_http(),
+        }
+    }
+
+    async fn session(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
+        let (head, body) = request.into_parts();
+        if self.wants_certificates && head.extensions.get::<Certified>().is_none() {
+            return Err(Status::permission_denied("an agent must show a certificate (--tls-cert)"));
+        }
+        let header = authorization(&MetadataMap::from_headers(head.headers))?;
+        let principal = self.authenticate(header).await?;
+        self.leads().await?;
+        let (forbid, forbidden) = oneshot::channel();
+        let place = self.queue.join();
+        let wait_ms = place.wait_ms();
+        let reader = Box::new(Reader {
+            body,
+            inbound: Inbound::default(),
+            principal: principal.clone(),
+            authorizer: self.authorizer.clone(),
+            _place: place,
+        });
+        let messages = self
+            .handle
+            .open_session(principal, source(&head.extensions), |it| reader.run(it, forbid))
+            .await
+            .ok_or_else(|| Status::unavailable("this master is stopping"))?;
+        let mut response = Response::new(Body::new(Outbound::new(messages, forbidden)));
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        response.headers_mut().insert(RETURN_AFTER, wait_ms.into());
+        Ok(response)
+    }
+
     async fn authenticate(&self, header: Option<String>) -> Result<Option<Principal>, Status> {
         self.authenticator.agent(header.as_deref()).await.map_err(|_| unauthenticated())
     }
@@ -88,52 +129,48 @@ impl Agents {
     }
 }
 
-#[tonic::async_trait]
-impl AgentService for Agents {
-    type SessionStream = Pin<Box<dyn Stream<Item = Result<MasterEnvelope, Status>> + Send>>;
-
-    async fn session(
-        &self,
-        request: Request<Streaming<AgentEnvelope>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
-        let is_certified = request.extensions().get::<Certified>().is_some();
-        if self.wants_certificates && !is_certified {
-            return Err(Status::permission_denied("an agent must show a certificate (--tls-cert)"));
-        }
-        let principal = self.authenticate(authorization(request.metadata())?).await?;
-        self.leads().await?;
-        let address = source(request.extensions());
-        let (forbid, forbidden) = oneshot::channel();
-        let door = Door { principal: principal.clone(), authorizer: self.authorizer.clone() };
-        let inbound = request.into_inner();
-        let place = self.queue.join();
-        let wait_ms = place.wait_ms();
-        let reader = |session| async move {
-            let _place = place;
-            read(inbound, session, door, forbid).await;
-        };
-        let outbound = self
-            .handle
-            .open_session(principal, address, reader)
-            .await
-            .ok_or_else(|| Status::unavailable("this master is stopping"))?;
-        let envelopes = ReceiverStream::new(outbound)
-            .map(|fenced: Fenced| Ok(master_to_wire(&fenced.0, &fenced.1)));
-        // A stream that the lists forbid ends with the reason.
-        let reason = futures::stream::once(forbidden).filter_map(Result::ok).map(Err);
-        let mut response = Response::<Self::SessionStream>::new(Box::pin(envelopes.chain(reason)));
-        response.metadata_mut().insert(RETURN_AFTER, wait_ms.into());
-        Ok(response)
-    }
-}
-
-/// Whom the lists let in.
-struct Door {
+/// The agent's half of a stream.
+struct Reader {
+    body: Incoming,
+    inbound: Inbound,
     principal: Option<Principal>,
     authorizer: Authorizer,
+    _place: Place,
 }
 
-impl Door {
+impl Reader {
+    /// Hands on what the agent says until either side ends the session. A stream that the lists
+    /// forbid ends with the reason.
+    async fn run(mut self: Box<Self>, session: Session, forbid: oneshot::Sender<Status>) {
+        loop {
+            // What was read of a message stays in `inbound` when its arm is dropped.
+            let message = tokio::select! {
+                () = session.over() => break,
+                bytes = self.next() => bytes.and_then(understood),
+            };
+            let Some(message) = message else { break };
+            if let Err(status) = self.admits(&message) {
+                // The receiver is gone only when the stream is.
+                drop(forbid.send(status));
+                break;
+            }
+            if !session.say(message).await {
+                break;
+            }
+        }
+    }
+
+    /// The bytes of the next message; none when the stream has ended.
+    async fn next(&mut self) -> Option<Bytes> {
+        loop {
+            if let Some(message) = self.inbound.pop().map_err(broke).ok()? {
+                return Some(message);
+            }
+            let frame = self.body.frame().await?.map_err(broke).ok()?;
+            self.inbound.push(frame.data_ref()?);
+        }
+    }
+
     /// Only a registration needs a permission; what follows is about the same agent.
     fn admits(&self, message: &AgentMessage) -> Result<(), Status> {
         let AgentMessage::Register(registration) = message else { return Ok(()) };
@@ -143,44 +180,16 @@ impl Door {
     }
 }
 
-/// Hands on what the agent says until either side ends the session.
-async fn read(
-    mut inbound: Streaming<AgentEnvelope>,
-    session: Session,
-    door: Door,
-    forbid: oneshot::Sender<Status>,
-) {
-    loop {
-        let envelope = tokio::select! {
-            () = session.over() => break,
-            envelope = inbound.message() => envelope,
-        };
-        let message = match envelope {
-            Ok(Some(envelope)) => AgentMessage::try_from(envelope),
-            Ok(None) => break,
-            Err(status) => {
-                tracing::debug!(%status, "an agent's stream broke");
-                break;
-            }
-        };
-        match message {
-            Ok(message) => {
-                if let Err(status) = door.admits(&message) {
-                    // The receiver is gone only when the stream is.
-                    drop(forbid.send(status));
-                    break;
-                }
-                if !session.say(message).await {
-                    break;
-                }
-            }
-            // Skipping one message would hide a gap: the stream ends, and the agent starts over.
-            Err(error) => {
-                tracing::warn!(%error, "an agent sent what has no meaning");
-                break;
-            }
-        }
-    }
+/// What a message means. Skipping one would hide a gap: without a meaning the stream ends, and
+/// the agent starts over.
+fn understood(bytes: Bytes) -> Option<Box<AgentMessage>> {
+    let envelope = AgentEnvelope::decode(bytes).map_err(broke).ok()?;
+    let message = AgentMessage::try_from(envelope).map(Box::new);
+    message.map_err(|error| tracing::warn!(%error, "an agent sent what has no meaning")).ok()
+}
+
+fn broke(error: impl std::error::Error) {
+    tracing::debug!(%error, "an agent's stream broke");
 }
 
 /// The credential that a call presents, if any.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::response::Response;
-use proto::holdfast::agent::agent_service_server::AgentServiceServer;
 use proto::holdfast::operator::operator_service_server::OperatorServiceServer;
 use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
@@ -27,13 +26,13 @@ use crate::state::command::SourceAddr;
 #[derive(Clone)]
 pub(crate) struct Service {
     app: Arc<App>,
-    agents: AgentServiceServer<Agents>,
+    agents: Arc<Agents>,
     operators: OperatorServiceServer<Operators>,
 }
 
 impl Service {
-    pub(crate) fn new(app: Arc<App>, agents: AgentServiceServer<Agents>) -> Self {
-        Self { operators: bulk::service(Arc::clone(&app)), app, agents }
+    pub(crate) fn new(app: Arc<App>, agents: Agents) -> Self {
+        Self { operators: bulk::service(Arc::clone(&app)), app, agents: Arc::new(agents) }
     }
 
     /// Tells the log of requests that it does not decide. Never returns.
@@ -49,16 +48,15 @@ impl Service {
     ) -> Result<Response, Infallible> {
         let path = request.uri().path();
         let is_of_operators = is_of::<OperatorServiceServer<Operators>>(path);
-        if !is_of_operators && !is_of::<AgentServiceServer<Agents>>(path) {
+        if !is_of_operators && !is_of::<Agents>(path) {
             return Ok(answer(&self.app, Incoming::new(request.map(Body::new), source)).await);
         }
         let mut request = request;
         request.extensions_mut().insert(source);
-        let response = match is_of_operators {
-            true => self.operators.call(request).await?,
-            false => self.agents.call(request).await?,
-        };
-        Ok(response.map(Body::new))
+        Ok(match is_of_operators {
+            true => self.operators.call(request).await?.map(Body::new),
+            false => self.agents.answer(request).await,
+        })
     }
 
     /// Answers a request that came where mutating calls come: such a call right here, and

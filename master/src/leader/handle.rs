@@ -74,9 +74,8 @@ pub(crate) struct Session {
 
 impl Session {
     /// Hands on what the agent said. False when the session is over.
-    pub(crate) async fn say(&self, message: AgentMessage) -> bool {
-        let message = Inbox::Spoke(self.session_id, Box::new(message));
-        self.inbox.send(message).await.is_ok()
+    pub(crate) async fn say(&self, message: Box<AgentMessage>) -> bool {
+        self.inbox.send(Inbox::Spoke(self.session_id, message)).await.is_ok()
     }
     /// Returns when the leader ended the session.
     pub(crate) async fn over(&self) {

@@ -133,7 +133,7 @@ impl Agent {
                     () = session.over() => break,
                     message = said.recv() => {
                         let Some(message) = message else { break };
-                        session.say(message).await;
+                        session.say(Box::new(message)).await;
                     }
                 }
             }

@@ -1,0 +1,210 @@
+//! The messages of an agent's stream as gRPC frames them: a byte that says "not compressed", the
+//! length in four, most significant first, and the message. Between two messages nothing is held.
+//! The library's streams keep the largest buffer that they ever needed, each way, and there is a
+//! stream for each agent. Must not know what is said. Next: `queue.rs`.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures::FutureExt as _;
+use http::HeaderMap;
+use hyper::body::{Body, Frame};
+use prost::Message;
+use proto::convert::agent::master_to_wire;
+use thiserror::Error;
+use tokio::sync::{mpsc, oneshot};
+use tonic::Status;
+
+use crate::leader::Fenced;
+
+/// Bytes before each message.
+const HEAD_BYTES: usize = 5;
+/// Largest message of an agent: its registration holds everything that it declares.
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// Bytes of waiting messages that are sent as one.
+const JOINED_BYTES: usize = 32 << 10;
+
+/// What has come of a stream and is no whole message yet.
+#[derive(Debug, Default)]
+pub(super) struct Inbound {
+    rest: BytesMut,
+}
+
+/// Why nothing further can be read of a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub(super) enum BadFrame {
+    #[error("a message is compressed, which was not agreed")]
+    Compressed,
+    #[error("a message has {bytes} bytes, more than {MESSAGE_BYTES_MAX}")]
+    TooLong { bytes: usize },
+}
+
+impl Inbound {
+    /// Takes the next bytes of the stream.
+    pub(super) fn push(&mut self, bytes: &[u8]) {
+        self.rest.extend_from_slice(bytes);
+    }
+
+    /// The next message, once all of it has come.
+    pub(super) fn pop(&mut self) -> Result<Option<Bytes>, BadFrame> {
+        let Some(mut head) = self.rest.get(..HEAD_BYTES) else { return Ok(None) };
+        if head.get_u8() != 0 {
+            return Err(BadFrame::Compressed);
+        }
+        let bytes = head.get_u32() as usize;
+        if bytes > MESSAGE_BYTES_MAX {
+            return Err(BadFrame::TooLong { bytes });
+        }
+        if self.rest.len() < HEAD_BYTES + bytes {
+            return Ok(None);
+        }
+        self.rest.advance(HEAD_BYTES);
+        let message = self.rest.split_to(bytes).freeze();
+        if self.rest.is_empty() {
+            // The memory goes with the message.
+            self.rest = BytesMut::new();
+        }
+        Ok(Some(message))
+    }
+}
+
+/// The answer to an agent's call: what the leader says until it ends the session, then a status.
+pub(super) struct Outbound {
+    messages: mpsc::Receiver<Fenced>,
+    /// Why the session was forbidden, if it was. None once the status is sent.
+    reason: Option<oneshot::Receiver<Status>>,
+}
+
+impl Outbound {
+    pub(super) fn new(messages: mpsc::Receiver<Fenced>, reason: oneshot::Receiver<Status>) -> Self {
+        Self { messages, reason: Some(reason) }
+    }
+
+    /// The messages that wait, framed; none when the last one is sent.
+    fn poll_messages(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let Some(first) = ready!(self.messages.poll_recv(context)) else {
+            return Poll::Ready(None);
+        };
+        let mut joined = Vec::new();
+        append(&master_to_wire(&first.0, &first.1), &mut joined);
+        while joined.len() < JOINED_BYTES
+            && let Ok(next) = self.messages.try_recv()
+        {
+            append(&master_to_wire(&next.0, &next.1), &mut joined);
+        }
+        Poll::Ready(Some(joined.into()))
+    }
+}
+
+impl Body for Outbound {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        if let Some(joined) = ready!(self.poll_messages(context)) {
+            return Poll::Ready(Some(Ok(Frame::data(joined))));
+        }
+        let Some(reason) = &mut self.reason else { return Poll::Ready(None) };
+        let status = ready!(reason.poll_unpin(context)).unwrap_or_else(|_| Status::ok(""));
+        self.reason = None;
+        let mut trailers = HeaderMap::new();
+        status.add_header(&mut trailers).expect("the text of a status is escaped");
+        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+    }
+}
+
+fn append(message: &impl Message, out: &mut Vec<u8>) {
+    let bytes = message.encoded_len();
+    out.reserve(HEAD_BYTES + bytes);
+    out.put_u8(0);
+    out.put_u32(u32::try_from(bytes).expect("the leader cuts what it says into small messages"));
+    message.encode(out).expect("a list grows as needed");
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::{BodyExt as _, Full};
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proto::holdfast::agent::MasterEnvelope;
+    use resources::id::{ClusterId, Incarnation, Seq, Term};
+    use resources::message::{Fence, MasterMessage};
+    use tonic::codec::Codec as _;
+    use tonic::{Code, Streaming};
+
+    use super::*;
+
+    /// The messages of a stream that comes in pieces of this size, up to its first fault.
+    fn read(stream: &[u8], piece: usize) -> (Vec<Bytes>, Option<BadFrame>) {
+        let (mut inbound, mut messages) = (Inbound::default(), Vec::new());
+        for piece in stream.chunks(piece) {
+            inbound.push(piece);
+            while let Some(message) = inbound.pop().transpose() {
+                match message {
+                    Ok(message) => messages.push(message),
+                    Err(fault) => return (messages, Some(fault)),
+                }
+            }
+        }
+        (messages, None)
+    }
+
+    proptest! {
+        #[test]
+        fn messages_are_the_same_however_the_stream_is_cut(
+            texts in vec(".{0,40}", 0..5),
+            garbage in vec(prop_oneof![3 => Just(0), 1 => any::<u8>()], 0..20),
+            piece in 1..30_usize,
+        ) {
+            let mut stream = Vec::new();
+            texts.iter().for_each(|text: &String| append(text, &mut stream));
+            stream.extend(garbage);
+            let (messages, fault) = read(&stream, piece);
+            let sent: Vec<Bytes> = texts.iter().map(|text| text.encode_to_vec().into()).collect();
+            prop_assert!(messages.starts_with(&sent));
+            prop_assert_eq!((messages, fault), read(&stream, usize::MAX));
+        }
+    }
+
+    #[test]
+    fn bad_heads_are_refused_before_their_message_comes() {
+        assert_eq!(read(&[1, 0, 0, 0, 9], 1).1, Some(BadFrame::Compressed));
+        assert_eq!(read(&[0, 1, 0, 0, 1], 1).1, Some(BadFrame::TooLong { bytes: (16 << 20) + 1 }));
+        assert_eq!(read(&[0, 1, 0, 0, 0], 1), (Vec::new(), None));
+    }
+
+    #[test]
+    fn large_message_leaves_no_buffer_behind() {
+        let (mut inbound, mut stream) = (Inbound::default(), Vec::new());
+        append(&"x".repeat(1 << 20), &mut stream);
+        inbound.push(&stream);
+        assert!(inbound.pop().unwrap().unwrap().is_unique());
+    }
+
+    #[tokio::test]
+    async fn library_reads_what_is_sent_and_why_it_ends() {
+        let cluster_id = ClusterId::parse("c").unwrap();
+        let fence = Fence { cluster_id, incarnation: Incarnation(1), term: Term(2) };
+        let said = |upto| MasterMessage::Acknowledge { upto: Seq(upto) };
+        let ((sender, messages), (forbid, reason)) = (mpsc::channel(4_096), oneshot::channel());
+        (0..4_096).for_each(|upto| sender.try_send(Box::new((fence.clone(), said(upto)))).unwrap());
+        drop(sender);
+        forbid.send(Status::permission_denied("not for rôle 'ads'\n")).unwrap();
+
+        let sent = Outbound::new(messages, reason).collect().await.unwrap();
+        let status = Status::from_header_map(sent.trailers().unwrap()).unwrap();
+        assert_eq!(status.code(), Code::PermissionDenied);
+        assert_eq!(status.message(), "not for rôle 'ads'\n");
+        let decoder = proto::codec::SmallBuffers::<(), MasterEnvelope>::default().decoder();
+        let mut heard = Streaming::new_request(decoder, Full::new(sent.to_bytes()), None, None);
+        for upto in 0..4_096 {
+            assert_eq!(heard.message().await.unwrap(), Some(master_to_wire(&fence, &said(upto))));
+        }
+        assert_eq!(heard.message().await.unwrap(), None);
+    }
+}
