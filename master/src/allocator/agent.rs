@@ -38,7 +38,7 @@ pub(super) struct Agent {
     pub(super) standing: Standing,
     pub(super) resources: AgentResources,
     /// Offered, or accepted and not yet applied.
-    pub(super) held: Few<Resources>,
+    pub(super) held: Few<NodeId, Resources>,
     pub(super) free: Free,
     pub(super) ledger: Ledger,
     pub(super) work: Work,

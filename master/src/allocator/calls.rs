@@ -106,11 +106,11 @@ impl Allocator {
             return;
         };
         let Some(agent) = &mut self.agents[index.0] else { return };
-        let Some(held) = agent.held.get_mut(client) else { return };
+        let Some(held) = agent.held.get_mut(&client) else { return };
         let is_held = held.contains(given.resources);
         held.subtract_all(given.resources);
         if held.is_empty() {
-            agent.held.remove(client);
+            agent.held.remove(&client);
         }
         if agent.is_stale || !agent.is_exact || !is_held || agent.free.has_shared() {
             self.mark_stale(index);

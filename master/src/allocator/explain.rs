@@ -110,7 +110,7 @@ fn taken(agent: &Agent, role: &Role, clients: &Clients) -> Vec<(Taker, Resources
     let used = agent.resources.used.iter();
     let used = used.map(|((id, _), part)| (Taker::Tasks(id.clone()), part.clone()));
     let held = agent.held.iter();
-    let held = held.map(|(client, part)| (Taker::Offer(clients.key(client).0), part.clone()));
+    let held = held.map(|(client, part)| (Taker::Offer(clients.key(*client).0), part.clone()));
     let reserved = agent.free.all().filter(|resource| !resource.is_allocatable_to(role));
     let others =
         [(Taker::Orders, agent.resources.unconfirmed.clone()), (Taker::Reservations, reserved)];

@@ -1,48 +1,54 @@
-//! A map for the few frameworks that have something of one agent: a sorted list, one block of
-//! memory. Must not know what it holds. Next: `agent.rs`.
+//! A map for the few frameworks or roles that have something of one agent: a sorted list, one
+//! block of memory, where a tree would begin with room for eleven. Must not know what it holds.
+//! Next: `agent.rs`.
 
-use super::drf::NodeId;
-
-/// Values per framework and role.
+/// Values by key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Few<T>(Vec<(NodeId, T)>);
+pub(super) struct Few<K, V>(Vec<(K, V)>);
 
-impl<T> Default for Few<T> {
+impl<K, V> Default for Few<K, V> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T> Few<T> {
-    pub(super) fn get(&self, client: NodeId) -> Option<&T> {
-        let at = self.find(client).ok()?;
+impl<K: Ord, V> Few<K, V> {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+    pub(super) fn get(&self, key: &K) -> Option<&V> {
+        let at = self.find(key).ok()?;
         Some(&self.0[at].1)
     }
-    pub(super) fn get_mut(&mut self, client: NodeId) -> Option<&mut T> {
-        let at = self.find(client).ok()?;
+    pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        let at = self.find(key).ok()?;
         Some(&mut self.0[at].1)
     }
     /// The value, `value` when there was none; says whether there was none.
-    pub(super) fn get_or_insert(&mut self, client: NodeId, value: T) -> (&mut T, bool) {
-        match self.find(client) {
+    pub(super) fn get_or_insert(&mut self, key: K, value: V) -> (&mut V, bool) {
+        match self.find(&key) {
             Ok(at) => (&mut self.0[at].1, false),
             Err(at) => {
                 // Most have one, and a list would begin with room for four.
-                self.0.reserve_exact(1);
-                self.0.insert(at, (client, value));
+                if self.is_empty() {
+                    self.0.reserve_exact(1);
+                }
+                self.0.insert(at, (key, value));
                 (&mut self.0[at].1, true)
             }
         }
     }
-    pub(super) fn remove(&mut self, client: NodeId) {
-        if let Ok(at) = self.find(client) {
-            self.0.remove(at);
-        }
+    pub(super) fn remove(&mut self, key: &K) -> Option<V> {
+        let at = self.find(key).ok()?;
+        Some(self.0.remove(at).1)
     }
-    pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, &T)> {
-        self.0.iter().map(|(client, value)| (*client, value))
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&V) -> bool) {
+        self.0.retain(|(_, value)| is_kept(value));
     }
-    fn find(&self, client: NodeId) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&client, |(client, _)| *client)
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.0.iter().map(|(key, value)| (key, value))
+    }
+    fn find(&self, key: &K) -> Result<usize, usize> {
+        self.0.binary_search_by(|(own, _)| own.cmp(key))
     }
 }

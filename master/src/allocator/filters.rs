@@ -9,6 +9,7 @@ use resources::time::Timestamp;
 
 use super::agent::AgentIndex;
 use super::drf::NodeId;
+use super::few::Few;
 
 /// Refusals kept per framework, role and agent; beyond it the one that ends first goes.
 pub(super) const FILTERS_PER_PAIR_MAX: usize = 16;
@@ -23,7 +24,7 @@ struct Filter {
 /// All refusals in force.
 #[derive(Debug, Default)]
 pub(super) struct Filters {
-    by_agent: Vec<BTreeMap<NodeId, Vec<Filter>>>,
+    by_agent: Vec<Few<NodeId, Vec<Filter>>>,
     by_client: BTreeSet<(NodeId, AgentIndex)>,
     ends: BTreeMap<(Timestamp, u64), (AgentIndex, NodeId)>,
     serial: u64,
@@ -39,9 +40,9 @@ impl Filters {
         ends: Timestamp,
     ) {
         if self.by_agent.len() <= agent.0 {
-            self.by_agent.resize_with(agent.0 + 1, BTreeMap::new);
+            self.by_agent.resize_with(agent.0 + 1, Few::default);
         }
-        let filters = self.by_agent[agent.0].entry(client).or_default();
+        let (filters, _) = self.by_agent[agent.0].get_or_insert(client, Vec::new());
         if filters.iter().any(|old| old.ends >= ends && old.refused.contains(&refused)) {
             return;
         }
@@ -62,6 +63,7 @@ impl Filters {
         }
         let serial = self.serial;
         self.serial += 1;
+        filters.reserve_exact(1);
         filters.push(Filter { refused, ends, serial });
         self.ends.insert((ends, serial), (agent, client));
         self.by_client.insert((client, agent));
@@ -99,7 +101,7 @@ impl Filters {
     }
     /// Whether there is any refusal of this pair.
     pub(super) fn has(&self, agent: AgentIndex, client: NodeId) -> bool {
-        self.by_agent.get(agent.0).is_some_and(|own| own.contains_key(&client))
+        self.by_agent.get(agent.0).is_some_and(|own| own.get(&client).is_some())
     }
 
     /// Takes out the refusals that ended by `now` and says of whom.
@@ -133,7 +135,7 @@ impl Filters {
     /// Takes out all on one agent.
     pub(super) fn clear_agent(&mut self, agent: AgentIndex) {
         let Some(own) = self.by_agent.get(agent.0) else { return };
-        let clients: Vec<NodeId> = own.keys().copied().collect();
+        let clients: Vec<NodeId> = own.iter().map(|(client, _)| *client).collect();
         for client in clients {
             self.clear_pair(agent, client);
         }

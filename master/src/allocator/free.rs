@@ -9,13 +9,14 @@ use resources::role::Role;
 
 use super::amounts::{Amounts, Kinds};
 use super::drf::NodeId;
+use super::few::Few;
 use super::view::Capabilities;
 
 /// Free resources. Shared volumes are always free: they stand apart and are never taken.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Free {
     pub(super) unreserved: Resources,
-    reserved: BTreeMap<Role, Resources>,
+    reserved: Few<Role, Resources>,
     shared: Vec<Resource>,
     /// The scalars of `reserved` and `shared`.
     owned: Amounts,
@@ -27,13 +28,10 @@ impl Free {
     /// Groups what is free, and sets the shared volumes beside it.
     pub(super) fn new(free: &Resources, shared: Vec<Resource>, kinds: &mut Kinds) -> Self {
         let has_reserved = free.iter().any(Resource::is_reserved);
-        let (unreserved, reserved) = if has_reserved {
-            (free.unreserved(), free.reservations())
-        } else {
-            (free.clone(), BTreeMap::new())
-        };
-        let mut owned = Amounts::default();
+        let unreserved = if has_reserved { free.unreserved() } else { free.clone() };
+        let (mut reserved, mut owned) = (Few::default(), Amounts::default());
         if has_reserved {
+            add_reserved(&mut reserved, free);
             owned.add(&kinds.amounts_where(free, Resource::is_reserved));
         }
         for volume in &shared {
@@ -54,7 +52,7 @@ impl Free {
     /// Everything, each shared volume once.
     pub(super) fn all(&self) -> Resources {
         let mut all = self.unreserved.clone();
-        for part in self.reserved.values() {
+        for (_, part) in self.reserved.iter() {
             all.add_all(part);
         }
         for volume in &self.shared {
@@ -72,7 +70,7 @@ impl Free {
     /// them and those without a place: their subtrees are where reserved resources can go.
     pub(super) fn topmost_owners(&self, place: impl Fn(&Role) -> Option<NodeId>) -> Vec<NodeId> {
         let shared = self.shared.iter().filter_map(Resource::reservation_role);
-        let owners = self.reserved.keys().chain(shared);
+        let owners = self.reserved.iter().map(|(owner, _)| owner).chain(shared);
         let owners: BTreeMap<&Role, NodeId> =
             owners.filter_map(|role| Some((role, place(role)?))).collect();
         let is_topmost = |role: &Role| !role.ancestors().any(|above| owners.contains_key(&above));
@@ -163,7 +161,7 @@ impl Free {
                 group.subtract(resource);
             }
         }
-        self.reserved.retain(|_, part| !part.is_empty());
+        self.reserved.retain(|part| !part.is_empty());
     }
     /// Puts in what comes back.
     pub(super) fn put(&mut self, resources: &Resources, kinds: &mut Kinds) {
@@ -174,12 +172,26 @@ impl Free {
             // As whole sets, which share their entries with those of the state.
             let unshared = resources.filter(|resource| !resource.shared);
             self.unreserved.add_all(&unshared.unreserved());
-            for (owner, part) in unshared.reservations() {
-                self.reserved.entry(owner).and_modify(|known| known.add_all(&part)).or_insert(part);
-            }
+            add_reserved(&mut self.reserved, &unshared);
         }
         self.has_revocable |= resources.iter().any(|resource| resource.revocable);
         self.has_refined |= resources.iter().any(Resource::is_refined);
+    }
+}
+
+/// Adds what is reserved of `resources` to the groups of its owners.
+fn add_reserved(groups: &mut Few<Role, Resources>, resources: &Resources) {
+    let mut owners = resources.iter().filter_map(Resource::reservation_role);
+    let Some(first) = owners.next() else { return };
+    let parts = match owners.all(|owner| owner == first) {
+        // What is filtered shares the branches of its tree too.
+        true => BTreeMap::from([(first.clone(), resources.reserved(first))]),
+        false => resources.reservations(),
+    };
+    for (owner, part) in parts {
+        if let (known, false) = groups.get_or_insert(owner, part.clone()) {
+            known.add_all(&part);
+        }
     }
 }
 

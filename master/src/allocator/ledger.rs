@@ -22,7 +22,7 @@ use crate::state::owners::GuardedRoles;
 pub(super) struct Ledger {
     total: Amounts,
     /// Used and held, per framework and role.
-    clients: Few<Amounts>,
+    clients: Few<NodeId, Amounts>,
     /// Shared volumes that several below one node hold count there once.
     duplicates: Vec<(NodeId, Amounts)>,
     /// What counts against the quota of each role that has one.
@@ -64,7 +64,7 @@ impl Books {
             let client = self.client(role, framework_id);
             by_client.entry(client).or_default().add_all(part);
         }
-        for (client, part) in agent.held.iter() {
+        for (&client, part) in agent.held.iter() {
             by_client.entry(client).or_default().add_all(part);
         }
         let mut ledger =
@@ -121,7 +121,7 @@ impl Books {
     }
     fn deposit(&mut self, ledger: &Ledger) {
         self.tree.change_total(|total| total.add(&ledger.total));
-        for (client, amounts) in ledger.clients.iter() {
+        for (&client, amounts) in ledger.clients.iter() {
             self.clients.refer(client);
             self.tree.charge(client, amounts, &self.kinds);
         }
@@ -142,7 +142,7 @@ impl Books {
             self.quotas.release(role, amounts);
         }
         self.quotas.close(&ledger.open);
-        for (client, amounts) in ledger.clients.iter() {
+        for (&client, amounts) in ledger.clients.iter() {
             self.tree.discharge(client, amounts, &self.kinds);
             self.clients.unrefer(client);
         }
@@ -179,7 +179,7 @@ impl Books {
     ) {
         let amounts = self.kinds.amounts(returned);
         self.tree.discharge(client, &amounts, &self.kinds);
-        if let Some(own) = agent.ledger.clients.get_mut(client) {
+        if let Some(own) = agent.ledger.clients.get_mut(&client) {
             own.subtract(&amounts);
         }
         if !self.quotas.is_empty() {
@@ -194,12 +194,12 @@ impl Books {
     }
     /// Forgets that an agent has entries of a framework that holds nothing there any more.
     pub(super) fn leave(&mut self, agent: &mut Agent, client: NodeId) {
-        if agent.ledger.clients.get(client).is_some_and(Amounts::is_zero)
-            && agent.held.get(client).is_none()
+        if agent.ledger.clients.get(&client).is_some_and(Amounts::is_zero)
+            && agent.held.get(&client).is_none()
             && (agent.resources.used.is_empty()
                 || !agent.resources.used.contains_key(&self.clients.key(client)))
         {
-            agent.ledger.clients.remove(client);
+            agent.ledger.clients.remove(&client);
             self.clients.unrefer(client);
         }
     }

@@ -171,7 +171,7 @@ impl Allocator {
     pub fn held(&self, framework_id: &FrameworkId, role: &Role, agent_id: &AgentId) -> Resources {
         let client = self.books.tree.find_client(role, framework_id);
         let agent = self.by_agent_id.get(agent_id).and_then(|index| self.agents[index.0].as_ref());
-        let held = client.zip(agent).and_then(|(client, agent)| agent.held.get(client));
+        let held = client.zip(agent).and_then(|(client, agent)| agent.held.get(&client));
         held.cloned().unwrap_or_default()
     }
     /// The dominant share of a role as (part, whole), unweighted; for metrics.

@@ -301,7 +301,7 @@ impl<'a> Run<'a> {
         }
         // A shared volume alone goes once to each: it stays free, and would go for ever.
         let has_it = |resource: &Resource| {
-            resource.shared && agent.held.get(node).is_some_and(|held| held.contains_one(resource))
+            resource.shared && agent.held.get(&node).is_some_and(|held| held.contains_one(resource))
         };
         if candidate.iter().all(has_it) {
             return Err(Obstacle::Offered);
