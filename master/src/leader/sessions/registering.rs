@@ -1,6 +1,8 @@
 //! How a session goes live: who holds a work directory, what the log says of the agent, and
 //! what it is sent first. Next: `../messages.rs`.
 
+use std::cmp::Ordering;
+
 use resources::id::{AgentId, Seq, Term};
 use resources::message::{AgentInfo, Fence, MasterMessage, Order, Registration};
 use resources::time::Timestamp;
@@ -72,23 +74,26 @@ impl Sessions {
 
     /// Two sessions on one work directory: the later start of the agent wins. The same start
     /// from the same place is the same process on a new stream; from another place the disk
-    /// was cloned, and neither may go on.
+    /// was cloned, and neither may go on. So it was when an earlier start still lives elsewhere.
     fn contend(&mut self, id: SessionId, peer: &Peer, state: &State) -> Option<Vec<Action>> {
         let holder = *self.holders.get(&peer.checkpoint_id)?;
         let held = self.by_id.get(&holder)?.peer.as_ref()?;
-        if peer.boot_counter < held.boot_counter {
-            let reason = "the agent has been started again elsewhere".to_owned();
-            return Some(self.refuse(id, reason, Turn::NEVER));
-        }
-        if peer.boot_counter > held.boot_counter || peer.place == held.place {
-            return None;
-        }
         let text = format!(
             "two agents on one work directory {}: {}:{} and {}:{}",
             peer.checkpoint_id, held.place.1, held.place.2, peer.place.1, peer.place.2
         );
-        let mut actions = self.refuse(holder, text.clone(), Turn::NEVER);
-        actions.extend(self.refuse(id, text.clone(), Turn::NEVER));
+        let outlived = || "the agent has been started again elsewhere".to_owned();
+        let mut actions =
+            match (peer.boot_counter.cmp(&held.boot_counter), peer.place == held.place) {
+                (Ordering::Greater, _) | (Ordering::Equal, true) => return None,
+                (Ordering::Less, true) => return Some(self.refuse(id, outlived(), Turn::NEVER)),
+                (Ordering::Less, false) => self.refuse(id, outlived(), Turn::NEVER),
+                (Ordering::Equal, false) => {
+                    let mut actions = self.refuse(holder, text.clone(), Turn::NEVER);
+                    actions.extend(self.refuse(id, text.clone(), Turn::NEVER));
+                    actions
+                }
+            };
         if let Some(agent) = state.agent_of(&peer.checkpoint_id) {
             let proposal = Proposal::RaiseAlarm { agent_id: Some(agent.id.clone()), text };
             actions.push(Action::Propose(Origin::Nobody, proposal));
