@@ -175,6 +175,13 @@ impl Agent {
     }
 }
 
+impl OperationRecord {
+    fn finish(&mut self, wall: Timestamp) {
+        (self.state, self.settled_at) = (OperationState::Finished, Some(wall));
+        self.trace = Trace::default();
+    }
+}
+
 pub(super) fn ended(
     mut record: Arc<OperationRecord>,
     state: OperationState,
@@ -240,12 +247,10 @@ impl State {
             && Arc::ptr_eq(known, &record)
         {
             drop(record);
-            let finished = Arc::make_mut(known);
-            (finished.state, finished.settled_at) = (OperationState::Finished, Some(wall));
+            Arc::make_mut(known).finish(wall);
             return Arc::clone(known);
         }
-        let finished = Arc::make_mut(&mut record);
-        (finished.state, finished.settled_at) = (OperationState::Finished, Some(wall));
+        Arc::make_mut(&mut record).finish(wall);
         record
     }
 }

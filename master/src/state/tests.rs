@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use resources::id::Principal;
 use resources::operation::Operation;
 use resources::parse::resources_text;
-use resources::resource::{Labels, Reservation, ReservationKind, Resource};
+use resources::resource::{
+    Disk, Labels, Persistence, Reservation, ReservationKind, Resource, VolumeMode, VolumeMount,
+};
 use resources::role::Role;
 
 use self::rig::Log;
@@ -191,4 +193,19 @@ fn memory_of_outcomes_is_bounded() {
     }
     assert!(table.look_up(&name(number, &None), &asked).is_ok(), "others go on");
     assert!(table.look_up(&name(1, &principal), &asked).is_ok(), "what is kept is repeated");
+}
+
+/// A hundred thousand records are kept; each once kept the entries that its operation had touched.
+#[test]
+fn finished_operation_holds_nothing_of_the_total() {
+    let mut log = Log::new(plain("disk:64"));
+    let persistence = Some(Persistence { id: "v".parse().unwrap(), principal: None });
+    let volume = Some(VolumeMount { container_path: "data".to_owned(), mode: VolumeMode::Rw });
+    let disk = Arc::new(Disk { source: None, persistence, volume });
+    let volumes = vec![Resource { disk: Some(Arc::clone(&disk)), ..reserved("disk:8").remove(0) }];
+    log.apply(operate("1-1", reserve("disk:8")));
+    log.apply(operate("1-2", Operation::Create { volumes: volumes.clone() }));
+    log.apply(operate("1-3", Operation::Destroy { volumes }));
+    log.confirm(3);
+    assert_eq!(Arc::strong_count(&disk), 3, "this one, and one in each of two records");
 }
