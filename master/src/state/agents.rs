@@ -267,6 +267,7 @@ impl State {
     fn admit(&mut self, now: Moment, registration: &Registration) -> (Response, Vec<Effect>) {
         let id = self.former_id(registration).unwrap_or_else(|| self.fresh_agent_id());
         let mut agent = Agent::admitted(id.clone(), registration, now);
+        self.share_declared(&mut agent);
         let alarm = agent.count_from_before(registration);
         let standing = agent.status.standing();
         let checkpoint_id = agent.checkpoint_id.clone();
@@ -280,6 +281,15 @@ impl State {
         let response = Response::Registered { agent_id: id.clone(), standing };
         effects.push(Effect::CapacityChanged(id));
         (response, effects)
+    }
+
+    /// Machines that came one after the other mostly declare the same, which is then kept once.
+    pub(super) fn share_declared(&self, agent: &mut Agent) {
+        let neighbour = self.agents.near(&agent.id);
+        if let Some(like) = neighbour.filter(|it| it.info.resources == agent.info.resources) {
+            agent.total = agent.total.shared_with(&like.base);
+            agent.base = like.base.clone();
+        }
     }
 
     /// `<cluster id>-S<n>`, from a replicated counter: never used twice.

@@ -209,3 +209,21 @@ fn finished_operation_holds_nothing_of_the_total() {
     log.confirm(3);
     assert_eq!(Arc::strong_count(&disk), 3, "this one, and one in each of two records");
 }
+
+#[test]
+fn like_agents_keep_what_they_declare_once() {
+    let mut log = Log::new(plain("cpus:4;mem:64"));
+    for (directory, declared) in [("w2", "cpus:4;mem:64"), ("w3", "cpus:2;mem:64")] {
+        let registration = rig::registration(directory, plain(declared));
+        log.apply(CommandKind::RegisterAgent(Box::new(registration)));
+    }
+    log.apply(operate("1-1", reserve("cpus:1")));
+    let thawed = codec::thaw(codec::chunks(&log.state.freeze())).unwrap();
+    assert_eq!(thawed, log.state);
+    for state in [&log.state, &thawed] {
+        let [first, like, other] = state.agents().collect::<Vec<_>>()[..] else { panic!() };
+        assert!(first.base.iter().zip(like.total.iter()).all(|(a, b)| std::ptr::eq(a, b)));
+        assert_eq!(like.total.to_string(), "cpus:4; mem:64");
+        assert_eq!(other.total.to_string(), "cpus:2; mem:64");
+    }
+}

@@ -268,7 +268,8 @@ impl Reader {
 
     fn close(&mut self) -> Result<(), Corrupt> {
         let Some(open) = self.open.take() else { return Ok(()) };
-        let agent = open.agent()?;
+        let mut agent = open.agent()?;
+        self.state.share_declared(&mut agent);
         let State { agents, by_checkpoint, .. } = &self.state;
         if agents.contains_key(&agent.id) || by_checkpoint.contains_key(&agent.checkpoint_id) {
             return Err(twice(agent.id));
