@@ -266,11 +266,18 @@ impl Cluster {
         let pid = self.pid(member);
         let Some(started) = process::started(pid) else { return false };
         let known = self.started.get(&pid);
+        if known.is_some_and(|known| *known != started) {
+            return false;
+        }
+        // What was started here may still be turning into its program, which masters and agents do
+        // twice. Its arguments are then its parent's or a wrapper's, or break off in the middle.
+        if self.children.iter().any(|child| child.id() == pid) {
+            return known.is_some();
+        }
         let arguments = process::arguments(pid);
         // Somebody who starts a process by hand writes its pid only: then the arguments decide.
         // One that is ending has lost its arguments already: then the start time does.
-        let is_ending = arguments.is_empty() && known.is_some();
-        known.is_none_or(|known| *known == started) && (is_ending || arguments == self.argv(member))
+        (arguments.is_empty() && known.is_some()) || arguments == self.argv(member)
     }
 
     /// Whether the process was killed a moment ago and is still being cleared away.
@@ -425,6 +432,21 @@ mod tests {
         .unwrap();
         again.stop_members(&[Member::Agent(0)]).await.unwrap();
         assert!(!again.is_alive(Member::Agent(0)));
+    }
+
+    #[tokio::test]
+    async fn process_that_is_not_yet_its_program_is_alive() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut cluster = cluster(folder.path());
+        let never_through = ["sh", "-c", "kill -STOP $$"].map(str::to_owned);
+        cluster.start_under(Member::Agent(0), &never_through).unwrap();
+        let pid = cluster.pid(Member::Agent(0));
+        let stands = async || process::is_stopped(pid).then_some(()).ok_or_else(|| "runs".into());
+        wait::until("it stands", END_DEADLINE, stands).await.unwrap();
+        let is_alive = cluster.is_alive(Member::Agent(0));
+        process::signal(pid, Signal::KILL).unwrap();
+        assert!(is_alive);
+        cluster.ended(&[Member::Agent(0)], END_DEADLINE).await.unwrap();
     }
 
     #[test]
