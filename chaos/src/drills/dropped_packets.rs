@@ -26,6 +26,12 @@ const STEPS_MAX: usize = 3;
 /// How long a port drops everything, in milliseconds.
 const DEAF_MS: std::ops::Range<u64> = 3_000..9_000;
 
+/// For masters without a limit of their own: by default, as in Mesos, all agents may go at once.
+const GUARD: &str = "HOLDFAST_RECOVERY_AGENT_REMOVAL_LIMIT=50%";
+
+/// The public port and that of the peers, which a master names first.
+const PORTS: usize = 2;
+
 /// Time between two looks at the lists of agents.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
@@ -36,7 +42,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
     ground.add_slots_everywhere(SLOTS);
-    let web = lines::lay(&mut ground).await?;
+    let web = lines::lay_with(&mut ground, &[GUARD]).await?;
     let has_filter = web.as_ref().is_some_and(Web::has_filter);
     if !has_filter {
         ground.skipped.push("all rounds: no packet filter; install nftables".to_owned());
@@ -55,7 +61,7 @@ async fn drop_packets(
     let leader = Member::Master(ground.leader().await?);
     let listens: Vec<String> =
         ground.cluster.listens(leader).into_iter().map(str::to_owned).collect();
-    let port = round % listens.len();
+    let port = round % PORTS;
     for agent in 0..ground.workload.agents.len() {
         ground.plan(agent, STEPS_MAX);
     }

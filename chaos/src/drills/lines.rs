@@ -9,10 +9,24 @@ use crate::web::Web;
 
 /// Starts every process anew on a host of its own; where it was, when there are no such hosts.
 pub(super) async fn lay(ground: &mut Ground) -> anyhow::Result<Option<Web>> {
+    lay_with(ground, &[]).await
+}
+
+/// The same, with these `NAME=VALUE` in the environment of the masters on their hosts.
+pub(super) async fn lay_with(
+    ground: &mut Ground,
+    settings: &[&str],
+) -> anyhow::Result<Option<Web>> {
     kill_all(ground).await?;
     let web = match Web::lay(&ground.cluster).await {
         Ok(web) => {
-            let wrappers = ground.cluster.members().map(|member| (member, web.wrapper(member)));
+            let wrappers = ground.cluster.members().map(|member| {
+                let mut wrapper = web.wrapper(member);
+                if matches!(member, Member::Master(_)) && !settings.is_empty() {
+                    wrapper.extend(["env"].iter().chain(settings).map(|word| (*word).to_owned()));
+                }
+                (member, wrapper)
+            });
             ground.wrappers = wrappers.collect();
             Some(web)
         }
