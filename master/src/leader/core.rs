@@ -338,8 +338,7 @@ impl Core {
         self.sessions.retry_reports();
         self.tasks.retry();
         let mut actions = self.sessions.ping(now);
-        let sessions = &self.sessions;
-        actions.extend(self.liveness.tick(state, |id| sessions.is_live(id), now));
+        actions.extend(self.liveness.tick(state, &self.sessions, now));
         actions.extend(self.sweeper.tick(state, now, self.wall(now)));
         actions.extend(self.reclaimer.tick(state, &self.sessions, now));
         actions.extend(self.frameworks.beat(now));

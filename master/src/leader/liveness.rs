@@ -25,7 +25,7 @@ pub use self::guard::{Rate, Removal, Share};
 use self::timers::Timers;
 use super::event::{Action, Origin, Proposal};
 use super::frameworks::propose;
-use super::sessions::Pings;
+use super::sessions::{Pings, Sessions};
 use crate::state::activation::Activation;
 use crate::state::command::CommandKind;
 use crate::state::{Agent, State};
@@ -153,7 +153,7 @@ impl Liveness {
     pub(super) fn tick(
         &mut self,
         state: &State,
-        is_live: impl Fn(&AgentId) -> bool,
+        sessions: &Sessions,
         now: Timestamp,
     ) -> Vec<Action> {
         if std::mem::take(&mut self.is_lame) {
@@ -161,11 +161,11 @@ impl Liveness {
         }
         if self.is_to_sweep && self.has_waited(now) {
             self.is_to_sweep = false;
-            self.sweep(state, is_live);
+            self.sweep(state, sessions);
         }
         let mut actions: Vec<Action> = self.departures(now).into_iter().collect();
         actions.extend(self.returns(state));
-        actions.extend(self.removals(state, now));
+        actions.extend(self.removals(state, sessions, now));
         actions.extend(self.drained(state));
         actions
     }
@@ -181,10 +181,10 @@ impl Liveness {
     }
 
     /// Agents that have not come back since this leader began.
-    fn sweep(&mut self, state: &State, is_live: impl Fn(&AgentId) -> bool) {
+    fn sweep(&mut self, state: &State, sessions: &Sessions) {
         let since = self.began_at;
         for agent in state.counted_agents() {
-            if !is_live(&agent.id) {
+            if !sessions.is_live(&agent.id) {
                 self.follow(Some(agent), &agent.id, Session::None { since });
             }
         }
@@ -225,15 +225,18 @@ impl Liveness {
     }
 
     /// Agents whose absence has lasted too long, as far as they may all be removed.
-    fn removals(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
+    fn removals(&mut self, state: &State, sessions: &Sessions, now: Timestamp) -> Vec<Action> {
         let soon = now + self.pings.interval;
         let lost = self.away.iter().take_while(|(deadline, _)| *deadline <= soon);
         let (marked, losses): (Vec<_>, Vec<_>) =
             lost.partition(|(_, id)| self.proposed.contains(*id));
         let is_limited = !losses.is_empty() && self.guard.is_limited();
-        let counted = if is_limited { state.counted_agents().count() } else { 0 };
+        let (impending, counted) = match is_limited {
+            true => (self.count_impending(sessions, now), state.counted_agents().count()),
+            false => (0, 0),
+        };
         let left = counted.saturating_sub(marked.len());
-        let (mut room, alarm) = match self.guard.judge(now, losses.len(), left) {
+        let (mut room, alarm) = match self.guard.judge(now, losses.len() + impending, left) {
             Verdict::Mark { at_most } => (at_most, None),
             Verdict::Hold { alarm } => (0, alarm),
         };
@@ -254,6 +257,15 @@ impl Liveness {
             }
         }
         actions
+    }
+
+    /// Agents that are lost within a ping timeout, and of which the log knows nothing yet. Those
+    /// that fell silent together are found one after the other, each at the time of its own pings.
+    fn count_impending(&self, sessions: &Sessions, now: Timestamp) -> usize {
+        let soon = now + self.pings.interval;
+        let silent = self.silent.iter().filter(|(_, agent_id)| self.seen.contains(*agent_id));
+        let silent = silent.take_while(|(since, _)| *since + self.pings.timeout() <= soon);
+        silent.count() + sessions.count_failing(now)
     }
 
     /// Agents that are being drained and run nothing any more.

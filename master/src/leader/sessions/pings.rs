@@ -45,6 +45,13 @@ impl Sessions {
         }
         actions
     }
+
+    /// How many sessions end at their next turn, unless they answer at last. Looks at all.
+    pub(in crate::leader) fn count_failing(&self, now: Timestamp) -> usize {
+        let live = self.by_id.values().filter_map(|session| session.standing.as_ref());
+        // A ping of this very moment has had no time for its answer.
+        live.filter(|live| live.missed >= self.pings.missed_max && live.heard_at < now).count()
+    }
 }
 
 #[cfg(test)]
