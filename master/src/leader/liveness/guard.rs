@@ -1,6 +1,6 @@
 //! How many agents may be marked unreachable: a leader that would lose a large share of them at
 //! once has more likely lost its network than they their power. Then it marks none, says so
-//! once, and goes on when enough of them are back or given up. Next: `../agents.rs`.
+//! once, and goes on a little after enough of them are back or given up. Next: `../agents.rs`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -52,7 +52,8 @@ pub(super) struct Guard {
     span: Duration,
     /// When agents were marked lately, oldest first.
     marked: VecDeque<Timestamp>,
-    is_holding: bool,
+    /// When the loss was too large last, until a span has passed without that.
+    held_at: Option<Timestamp>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -65,7 +66,7 @@ pub(super) enum Verdict {
 
 impl Guard {
     pub(super) const fn new(removal: Removal, span: Duration) -> Self {
-        Self { removal, span, marked: VecDeque::new(), is_holding: false }
+        Self { removal, span, marked: VecDeque::new(), held_at: None }
     }
     pub(super) const fn removal(&self) -> Removal {
         self.removal
@@ -90,7 +91,7 @@ impl Guard {
         let lost = losses + within(self.span);
         let all = counted + within(self.span);
         if losses > 0 && self.is_limited() && limit.is_exceeded(lost, all) {
-            let is_news = !std::mem::replace(&mut self.is_holding, true);
+            let is_news = self.held_at.replace(now).is_none();
             let alarm = is_news.then(|| {
                 format!(
                     "{lost} of {all} agents would become unreachable at once: none is marked until \
@@ -99,7 +100,11 @@ impl Guard {
             });
             return Verdict::Hold { alarm };
         }
-        self.is_holding = false;
+        self.held_at = self.held_at.filter(|at| now.since(*at) < self.span);
+        if self.held_at.is_some() {
+            // Agents come back one after the other: the last ones get their time too.
+            return Verdict::Hold { alarm: None };
+        }
         let at_most = rate.map_or(usize::MAX, |rate| rate.count.saturating_sub(within(rate.per)));
         Verdict::Mark { at_most }
     }
@@ -143,7 +148,8 @@ mod tests {
         );
         assert_eq!(guard.judge(at(1), 6, 10), Verdict::Hold { alarm: None });
         // One is back, or given up.
-        assert_eq!(guard.judge(at(2), 5, 10), Verdict::Mark { at_most: usize::MAX });
+        assert_eq!(guard.judge(at(2), 5, 10), Verdict::Hold { alarm: None }, "others may follow");
+        assert_eq!(guard.judge(at(16), 5, 10), Verdict::Mark { at_most: usize::MAX });
     }
 
     #[test]
@@ -154,7 +160,7 @@ mod tests {
         }
         // Seven of ten are left.
         assert!(matches!(guard.judge(at(1), 3, 7), Verdict::Hold { .. }));
-        assert!(matches!(guard.judge(at(15), 3, 7), Verdict::Mark { .. }));
+        assert!(matches!(guard.judge(at(16), 3, 7), Verdict::Mark { .. }));
     }
 
     #[test]
