@@ -183,7 +183,15 @@ impl Resources {
     /// The reserved ones by reservation role.
     #[must_use]
     pub fn reservations(&self) -> BTreeMap<Role, Self> {
-        self.grouped(|resource| resource.reservation_role().cloned())
+        let mut owners = self.iter().filter_map(Resource::reservation_role);
+        match owners.next() {
+            None => BTreeMap::new(),
+            // What is filtered shares the branches of its tree too.
+            Some(only) if owners.all(|owner| owner == only) => {
+                BTreeMap::from([(only.clone(), self.reserved(only))])
+            }
+            Some(_) => self.grouped(|resource| resource.reservation_role().cloned()),
+        }
     }
     /// The reserved ones by reservation stack: each group is one reservation to its owner,
     /// whose amounts add up (`stable.rs` names it).

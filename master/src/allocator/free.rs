@@ -181,14 +181,7 @@ impl Free {
 
 /// Adds what is reserved of `resources` to the groups of its owners.
 fn add_reserved(groups: &mut Few<Role, Resources>, resources: &Resources) {
-    let mut owners = resources.iter().filter_map(Resource::reservation_role);
-    let Some(first) = owners.next() else { return };
-    let parts = match owners.all(|owner| owner == first) {
-        // What is filtered shares the branches of its tree too.
-        true => BTreeMap::from([(first.clone(), resources.reserved(first))]),
-        false => resources.reservations(),
-    };
-    for (owner, part) in parts {
+    for (owner, part) in resources.reservations() {
         if let (known, false) = groups.get_or_insert(owner, part.clone()) {
             known.add_all(&part);
         }
