@@ -78,23 +78,25 @@ impl Sessions {
     fn contend(&mut self, id: SessionId, peer: &Peer, state: &State) -> Option<Vec<Action>> {
         let holder = *self.holders.get(&peer.checkpoint_id)?;
         let held = self.by_id.get(&holder)?.peer.as_ref()?;
+        let ((_, one, its_port), (_, other, port)) = (&held.place, &peer.place);
+        let age = peer.boot_counter.cmp(&held.boot_counter);
+        let is_same_place = peer.place == held.place;
+        if age == Ordering::Greater || age == Ordering::Equal && is_same_place {
+            return None;
+        }
         let text = format!(
-            "two agents on one work directory {}: {}:{} and {}:{}",
-            peer.checkpoint_id, held.place.1, held.place.2, peer.place.1, peer.place.2
+            "two agents on one work directory {}: {one}:{its_port} and {other}:{port}",
+            peer.checkpoint_id
         );
-        let outlived = || "the agent has been started again elsewhere".to_owned();
-        let mut actions =
-            match (peer.boot_counter.cmp(&held.boot_counter), peer.place == held.place) {
-                (Ordering::Greater, _) | (Ordering::Equal, true) => return None,
-                (Ordering::Less, true) => return Some(self.refuse(id, outlived(), Turn::NEVER)),
-                (Ordering::Less, false) => self.refuse(id, outlived(), Turn::NEVER),
-                (Ordering::Equal, false) => {
-                    let mut actions = self.refuse(holder, text.clone(), Turn::NEVER);
-                    actions.extend(self.refuse(id, text.clone(), Turn::NEVER));
-                    actions
-                }
-            };
-        if let Some(agent) = state.agent_of(&peer.checkpoint_id) {
+        let mut actions = if age == Ordering::Less {
+            self.refuse(id, "the agent has been started again elsewhere".to_owned(), Turn::NEVER)
+        } else {
+            [holder, id]
+                .into_iter()
+                .flat_map(|it| self.refuse(it, text.clone(), Turn::NEVER))
+                .collect()
+        };
+        if !is_same_place && let Some(agent) = state.agent_of(&peer.checkpoint_id) {
             let proposal = Proposal::RaiseAlarm { agent_id: Some(agent.id.clone()), text };
             actions.push(Action::Propose(Origin::Nobody, proposal));
         }
