@@ -100,7 +100,7 @@ pub(super) async fn samples(app: &App) -> Vec<Sample> {
         if facts.is_leader {
             let connected = view.sessions.keys().filter_map(|id| view.state.agent(id));
             let active = connected.filter(|agent| agent.activation.is_active()).count();
-            (facts.agents_connected, facts.agents_active) = (view.sessions.size(), active);
+            (facts.agents_connected, facts.agents_active) = (view.sessions.len(), active);
             let offers = Offers::now(app).await;
             let offered = offers.iter().map(|offer| (&offer.role, &offer.resources));
             facts.state = StateFacts::of_leader(&view.state, offered);

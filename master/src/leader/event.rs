@@ -13,9 +13,9 @@ use std::fmt;
 
 use resources::id::{AgentId, FrameworkId, OperationId, Principal, Seq, StreamId, Term};
 use resources::message::{AgentMessage, MasterMessage, Registration};
-use resources::persistent::PersistentMap;
 use resources::resource::Resource;
 use resources::time::Timestamp;
+use resources::trie::Trie;
 use serde::{Deserialize, Serialize};
 
 use super::explaining::{Findings, Question};
@@ -330,7 +330,7 @@ pub struct SessionView {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionViews {
     /// Live sessions.
-    pub live: PersistentMap<AgentId, SessionView>,
+    pub live: Trie<AgentId, SessionView>,
     /// Agents that came back under this leader, live or not.
-    pub returned: PersistentMap<AgentId, ()>,
+    pub returned: Trie<AgentId, ()>,
 }

@@ -20,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use resources::id::{AgentId, CheckpointId, Principal, Seq};
 use resources::message::{AgentMessage, ExecutorExit, Instruction, MasterMessage, Order};
 use resources::opaque::Opaque;
-use resources::persistent::PersistentMap;
 use resources::task::{ExecutorName, StatusUpdate};
 use resources::time::Timestamp;
+use resources::trie::Trie;
 
 pub use self::pings::Pings;
 use self::reports::Reports;
@@ -162,7 +162,7 @@ impl Sessions {
             self.pinged.remove(&(live.pinged_at, id));
             if self.live.get(&live.agent_id) == Some(&id) {
                 self.live.remove(&live.agent_id);
-                self.views.live.remove_mut(&live.agent_id);
+                self.views.live.remove(&live.agent_id);
                 self.moved.insert(live.agent_id, None);
                 self.revision += 1;
             }
@@ -179,7 +179,7 @@ impl Sessions {
         let ids: Vec<SessionId> = self.by_id.keys().copied().collect();
         self.by_id.clear();
         self.pinged.clear();
-        self.views.live = PersistentMap::default();
+        self.views.live = Trie::default();
         let went = std::mem::take(&mut self.live).into_keys();
         self.moved.extend(went.map(|agent_id| (agent_id, None)));
         self.admitting.clear();
@@ -191,7 +191,7 @@ impl Sessions {
 
     /// A new term: nobody has come back to it yet.
     pub(super) fn forget_returned(&mut self) {
-        self.views.returned = PersistentMap::default();
+        self.views.returned = Trie::default();
         self.revision += 1;
     }
 

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use resources::id::{AgentId, LogIndex, MasterId, Term};
-use resources::persistent::PersistentMap;
 use resources::time::Timestamp;
+use resources::trie::Trie;
 use thiserror::Error;
 
 use super::event::SessionView;
@@ -78,9 +78,9 @@ pub struct View {
     /// The newest term that this master knows.
     pub term: Term,
     /// Agents connected to this master; empty unless it leads.
-    pub sessions: PersistentMap<AgentId, SessionView>,
+    pub sessions: Trie<AgentId, SessionView>,
     /// Agents that came back under this leader, connected or not.
-    pub returned: PersistentMap<AgentId, ()>,
+    pub returned: Trie<AgentId, ()>,
     /// Which master answers.
     pub identity: MasterIdentity,
     /// Wall time of the last election, for display.

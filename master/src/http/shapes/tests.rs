@@ -10,8 +10,8 @@ use resources::id::{AgentId, CheckpointId, LogIndex, OperationId, Principal, Seq
 use resources::message::{AgentInfo, Registration};
 use resources::operation::Operation;
 use resources::parse;
-use resources::persistent::PersistentMap;
 use resources::role::Role;
+use resources::trie::Trie;
 use serde_json::json;
 
 use super::*;
@@ -48,8 +48,8 @@ fn of(state: &State) -> View {
         applied: LogIndex(4),
         now: state.clock(),
         term: Term(1),
-        sessions: PersistentMap::default(),
-        returned: PersistentMap::default(),
+        sessions: Trie::default(),
+        returned: Trie::default(),
         identity: MasterIdentity {
             id: MasterId(1),
             advertise: "127.0.0.1:5050".to_owned(),

@@ -85,7 +85,7 @@ mod tests {
         sessions.by_id.get_mut(&id).unwrap().standing = Some(standing);
         sessions.pinged.insert((now, id));
         sessions.live.insert(agent_id.clone(), id);
-        sessions.views.live.insert_mut(agent_id, SessionView { connected_at: now, address });
+        sessions.views.live.insert(agent_id, SessionView { connected_at: now, address });
     }
 
     fn pinged(actions: &[Action]) -> Vec<u64> {

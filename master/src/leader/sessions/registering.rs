@@ -191,8 +191,8 @@ impl Sessions {
         messages.extend(owed.into_iter().map(MasterMessage::Instruct));
         let view = SessionView { connected_at: now, address: session.address.clone() };
         self.pinged.insert((now, id));
-        self.views.live.insert_mut(agent_id.clone(), view);
-        self.views.returned.insert_mut(agent_id.clone(), ());
+        self.views.live.insert(agent_id.clone(), view);
+        self.views.returned.insert(agent_id.clone(), ());
         self.moved.insert(agent_id.clone(), None);
         self.revision += 1;
         self.live.insert(agent_id, id);
