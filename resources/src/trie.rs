@@ -36,19 +36,21 @@ impl TrieKey for u64 {
 #[derive(Clone)]
 pub struct Trie<K, V> {
     root: Slot<K, V>,
-    len: usize,
 }
 
 impl<K, V> Trie<K, V> {
     /// How many entries there are.
     #[must_use]
     pub const fn len(&self) -> usize {
-        self.len
+        match &self.root {
+            Some(root) => root.entries() as usize,
+            None => 0,
+        }
     }
     /// Whether there is none.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.len == 0
+        self.root.is_none()
     }
     /// By key.
     #[must_use]
@@ -112,17 +114,6 @@ impl<K: TrieKey, V> Trie<K, V> {
     pub fn starting_with(&self, bytes: &[u8]) -> impl Iterator<Item = &V> {
         Iter::below(self.subtree(bytes)).map(|(_, value)| value)
     }
-    /// The values from the one at this key on; none when nothing stands there.
-    pub fn values_from(&self, key: &K) -> Option<impl Iterator<Item = &V> + use<'_, K, V>> {
-        let bytes = key.bytes();
-        let mut rest = Iter::below(self.root.as_ref());
-        while let Node::Branch(branch) = rest.top? {
-            let mut way = branch.children[branch.position_of(bytes.as_ref())?..].iter();
-            rest.top = way.next()?.as_ref();
-            rest.ways.push(way);
-        }
-        (rest.top?.any_key() == Some(key)).then(|| rest.map(|(_, value)| value))
-    }
     fn subtree(&self, bytes: &[u8]) -> Option<&Node<K, V>> {
         let mut node = self.root.as_ref()?;
         while let Node::Branch(branch) = node
@@ -136,6 +127,25 @@ impl<K: TrieKey, V> Trie<K, V> {
 }
 
 impl<K: TrieKey, V: Clone> Trie<K, V> {
+    /// The same entries in their order, in parts of `most` at most, which share them as clones
+    /// do. Costs a few steps for each part and none for an entry.
+    #[must_use]
+    pub fn split(&self, most: usize) -> Vec<Self> {
+        let (mut parts, mut rest) = (Vec::new(), Vec::from_iter(&self.root));
+        while let Some(node) = rest.pop() {
+            match node {
+                Node::Branch(branch) if branch.entries as usize > most => {
+                    rest.extend(branch.children.iter().flatten().rev());
+                }
+                Node::Leaf(..) | Node::Branch(_) => {
+                    let mut root = node.clone();
+                    root.comes_after(0);
+                    parts.push(Self { root: Some(root) });
+                }
+            }
+        }
+        parts
+    }
     /// For a change in place. Copies the way to the entry as far as a clone shares it.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let bytes = key.bytes();
@@ -154,14 +164,14 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
     pub fn insert(&mut self, key: K, value: V) {
         let Some(root) = &self.root else {
             self.root = Some(Node::Leaf(key, value));
-            self.len = 1;
             return;
         };
         let lent = key.clone();
         let bytes = lent.bytes();
         let bytes = bytes.as_ref();
         let at = root.parting(bytes);
-        let (slot, from) = self.slot_mut(bytes, |branch, _| at.is_none_or(|at| branch.at() < at));
+        let is_above = |branch: &Branch<K, V>, _: &_| at.is_none_or(|at| branch.at() < at);
+        let (slot, from) = self.slot_mut(bytes, at.is_some().into(), is_above);
         let Some(at) = at else {
             *slot = Some(Node::Leaf(key, value));
             return;
@@ -175,36 +185,32 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
             }
             other => *slot = other.map(|other| Node::of_two(at, since, (own, leaf), other)),
         }
-        self.len += 1;
     }
     /// Takes an entry out, if it is there.
     pub fn remove(&mut self, key: &K) {
+        if !self.contains_key(key) {
+            return;
+        }
         let bytes = key.bytes();
         let bytes = bytes.as_ref();
-        let (slot, from) = self.slot_mut(bytes, |_, child| child.is_branch());
-        match slot {
-            Some(Node::Leaf(found, _)) if found == key => *slot = None,
-            Some(Node::Branch(branch)) => {
-                match branch.child(bytes) {
-                    Some(Node::Leaf(found, _)) if found == key => {}
-                    Some(Node::Leaf(..) | Node::Branch(_)) | None => return,
-                }
-                branch.take(turn(bytes, branch.at()));
-                if branch.turns.is_power_of_two() {
-                    let mut left = branch.children_mut(0)[0].take();
-                    left.iter_mut().for_each(|left| left.comes_after(from));
-                    *slot = left;
-                }
-            }
-            Some(Node::Leaf(..)) | None => return,
+        let (slot, from) = self.slot_mut(bytes, -1, |_, child| child.is_branch());
+        let Some(Node::Branch(branch)) = slot else {
+            *slot = None;
+            return;
+        };
+        branch.take(turn(bytes, branch.at()));
+        if branch.turns.is_power_of_two() {
+            let mut left = branch.children_mut(0)[0].take();
+            left.iter_mut().for_each(|left| left.comes_after(from));
+            *slot = left;
         }
-        self.len -= 1;
     }
     /// The place on the way to a key from where the way does not go on, with the step after the
-    /// branch above.
+    /// branch above. The branches above count `more` entries from now on.
     fn slot_mut(
         &mut self,
         key: &[u8],
+        more: i32,
         goes_on: impl Fn(&Branch<K, V>, &Node<K, V>) -> bool,
     ) -> (&mut Slot<K, V>, usize) {
         let (mut slot, mut from) = (&mut self.root, 0);
@@ -212,6 +218,7 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
             && let Some(Node::Branch(branch)) = slot
         {
             from = branch.at() + 1;
+            branch.entries = branch.entries.saturating_add_signed(more);
             slot = &mut branch.children_mut(0)[position];
         }
         (slot, from)
@@ -235,14 +242,14 @@ fn way<K, V>(
 
 impl<K, V> Default for Trie<K, V> {
     fn default() -> Self {
-        Self { root: None, len: 0 }
+        Self { root: None }
     }
 }
 
 /// The same entries.
 impl<K: PartialEq, V: PartialEq> PartialEq for Trie<K, V> {
     fn eq(&self, other: &Self) -> bool {
-        self.len == other.len && self.iter().eq(other.iter())
+        self.len() == other.len() && self.iter().eq(other.iter())
     }
 }
 

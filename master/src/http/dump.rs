@@ -172,13 +172,13 @@ impl<'a> Dump<'a> {
         let (source, view) = (self.source, &self.source.view);
         self.in_json(r#"{"agents":["#);
         let (joined, listed) = self.form(within, number::AGENTS);
-        let all = view.state.counted_agents();
-        self.document.agents((source, all), joined, move |picture, agent, out| {
+        let all = || view.state.shared_agents().filter(|agent| agent.is_counted());
+        self.document.agents((source, all()), joined, move |picture, agent, out| {
             agents::agent(picture, agent).append(listed, out);
         });
         self.in_json(r#"],"recovered_agents":["#);
         let (joined, listed) = self.form(within, number::RECOVERED_AGENTS);
-        let away = view.state.counted_agents().filter(|agent| !view.has_returned(&agent.id));
+        let away = all().filter(|agent| !view.has_returned(&agent.id));
         self.document.agents((source, away), joined, move |picture, agent, out| {
             agents::info(agent, &picture.viewer).append(listed, out);
         });

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use proto::convert::shown::ShownTask;
-use resources::id::{AgentId, TaskId};
+use resources::id::TaskId;
 use resources::trie::Trie;
 
 use super::answers::tasks::shown;
@@ -12,8 +12,10 @@ use super::document::{Document, Joined};
 use super::picture::{Picture, Reach, Source};
 use crate::state::{Agent, Framework, Task};
 
-/// Most elements of a part: a processor keeps so many at hand.
+/// Most elements that are printed together: a processor keeps so many at hand.
 const PART_ELEMENTS: usize = 64;
+/// Most tasks of a run.
+const RUN_TASKS: usize = 256;
 /// An agent is about as much work as so many tasks.
 const AGENT_WEIGHT: usize = 4;
 /// Agents from which on a thread costs less than a walk over them.
@@ -31,46 +33,44 @@ pub(super) struct Tasks {
 #[derive(Default)]
 pub(super) struct TaskList(Vec<Run>);
 
-/// Some tasks that are printed together.
+/// Some tasks that follow one another, one at least.
 enum Run {
-    /// Neighbours among those of a framework. To hold each one costs a third of printing it.
-    Known {
-        tasks: Trie<TaskId, Arc<Task>>,
-        first: TaskId,
-        count: usize,
-    },
-    Completed(Vec<Arc<Task>>),
+    /// A part of those of a framework, as it stands there.
+    Whole(Trie<TaskId, Arc<Task>>),
+    /// To hold each one costs a third of printing it.
+    Picked(Vec<Arc<Task>>),
+}
+
+impl TaskList {
+    fn pick<'a>(&mut self, tasks: impl Iterator<Item = &'a Arc<Task>>) {
+        let mut rest = tasks.cloned().peekable();
+        while rest.peek().is_some() {
+            self.0.push(Run::Picked(rest.by_ref().take(RUN_TASKS).collect()));
+        }
+    }
 }
 
 impl Tasks {
     /// Those of a framework that the reader may see.
     pub(super) fn of(picture: &Picture<'_>, framework: &Framework) -> Self {
         let mut tasks = Self::default();
-        let sees_all = picture.viewer.sees_every_task();
-        let is_seen = |task: &Task| sees_all || picture.sees_task(framework, task);
+        let is_seen = |task: &&Arc<Task>| picture.sees_task(framework, task);
         // To look at each task takes a fifth of the time to print it.
-        let are_alike = sees_all && framework.unreachable_tasks == 0;
-        let list_of = |task: &Task| match are_alike {
-            true => Some(Reach::Reachable),
-            false => is_seen(task).then(|| Reach::of(task)),
-        };
-        let mut rest = framework.tasks.values().peekable();
-        while rest.peek().is_some() {
-            let some: Vec<_> = rest.by_ref().take(PART_ELEMENTS).collect();
-            let some: Vec<_> = some.into_iter().map(|task| (list_of(task), task)).collect();
-            for run in some.chunk_by(|one, next| one.0 == next.0) {
-                let (list, first) = match run[0] {
-                    (Some(Reach::Reachable), first) => (&mut tasks.reachable, first),
-                    (Some(Reach::Unreachable), first) => (&mut tasks.unreachable, first),
-                    (None, _) => continue,
-                };
-                let (tasks, first) = (framework.tasks.clone(), first.task_id.clone());
-                list.0.push(Run::Known { tasks, first, count: run.len() });
+        let are_alike = picture.viewer.sees_every_task() && framework.unreachable_tasks == 0;
+        for part in framework.tasks.split(RUN_TASKS) {
+            if !are_alike {
+                let seen = part.values().filter(is_seen);
+                let (there, away): (Vec<_>, Vec<_>) =
+                    seen.partition(|task| Reach::of(task) == Reach::Reachable);
+                if there.len() < part.len() {
+                    tasks.reachable.pick(there.into_iter());
+                    tasks.unreachable.pick(away.into_iter());
+                    continue;
+                }
             }
+            tasks.reachable.0.push(Run::Whole(part));
         }
-        let ended: Vec<_> = framework.completed_tasks.values().filter(|it| is_seen(it)).collect();
-        let held = |some: &[&Arc<Task>]| Run::Completed(some.iter().copied().cloned().collect());
-        tasks.completed.0.extend(ended.chunks(PART_ELEMENTS).map(held));
+        tasks.completed.pick(framework.completed_tasks.values().filter(is_seen));
         tasks
     }
 
@@ -93,18 +93,18 @@ impl Tasks {
 impl Run {
     fn len(&self) -> usize {
         match self {
-            Self::Known { count, .. } => *count,
-            Self::Completed(tasks) => tasks.len(),
+            Self::Whole(tasks) => tasks.len(),
+            Self::Picked(tasks) => tasks.len(),
         }
     }
 
     fn tasks(&self) -> Vec<&Arc<Task>> {
+        let mut all = Vec::with_capacity(self.len());
         match self {
-            Self::Known { tasks, first, count } => {
-                tasks.values_from(first).expect("it was found there").take(*count).collect()
-            }
-            Self::Completed(tasks) => tasks.iter().collect(),
+            Self::Whole(tasks) => all.extend(tasks.values()),
+            Self::Picked(tasks) => all.extend(tasks),
         }
+        all
     }
 }
 
@@ -117,7 +117,7 @@ impl Document {
         walk: impl FnOnce(&Arc<Source>) -> Self + Send + 'static,
     ) {
         let source = Arc::clone(source);
-        let is_large = source.view.state.agents().nth(MANY_AGENTS).is_some();
+        let is_large = source.view.state.agents_len() > MANY_AGENTS;
         if is_large { self.later(move || walk(&source)) } else { self.append(walk(&source)) }
     }
 
@@ -130,8 +130,10 @@ impl Document {
     ) {
         for (place, run) in list.0.into_iter().enumerate() {
             self.part(run.len(), move |out| {
-                joined.before(place, out);
-                print(&run.tasks().into_iter().map(|task| shown(task)).collect::<Vec<_>>(), out);
+                for (nth, some) in run.tasks().chunks(PART_ELEMENTS).enumerate() {
+                    joined.before(place + nth, out);
+                    print(&some.iter().map(|task| shown(task)).collect::<Vec<_>>(), out);
+                }
             });
         }
     }
@@ -139,19 +141,19 @@ impl Document {
     /// Adds these agents of the source.
     pub(super) fn agents<'a>(
         &mut self,
-        (source, agents): (&Arc<Source>, impl Iterator<Item = &'a Agent>),
+        (source, agents): (&Arc<Source>, impl Iterator<Item = &'a Arc<Agent>>),
         joined: Joined,
         print: impl for<'p> Fn(&Picture<'p>, &'p Agent, &mut Vec<u8>) + Copy + Send + 'static,
     ) {
-        let mut rest = agents.map(|agent| agent.id.clone()).enumerate().peekable();
+        let mut rest = agents.cloned().enumerate().peekable();
         while rest.peek().is_some() {
-            let some: Vec<(usize, AgentId)> = rest.by_ref().take(PART_ELEMENTS).collect();
+            let some: Vec<_> = rest.by_ref().take(PART_ELEMENTS).collect();
             let source = Arc::clone(source);
             self.part(AGENT_WEIGHT * some.len(), move |out| {
                 let picture = source.picture();
-                for (place, id) in &some {
+                for (place, agent) in &some {
                     joined.before(*place, out);
-                    print(&picture, picture.view.state.agent(id).expect("it was found there"), out);
+                    print(&picture, agent, out);
                 }
             });
         }

@@ -67,6 +67,10 @@ impl State {
     pub fn agents(&self) -> impl Iterator<Item = &Agent> {
         self.agents.values().map(Arc::as_ref)
     }
+    /// The same, for a reader that keeps some of them.
+    pub fn shared_agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
+        self.agents.values()
+    }
     /// Agents whose resources are part of the cluster, by id.
     pub fn counted_agents(&self) -> impl Iterator<Item = &Agent> {
         self.agents().filter(|agent| agent.is_counted())

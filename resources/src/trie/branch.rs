@@ -23,6 +23,8 @@ pub(super) struct Branch<K, V> {
     pub(super) turns: u32,
     /// The steps since the branch above, in which all keys are the same, if they are so few.
     pub(super) since: u32,
+    /// How many entries are below.
+    pub(super) entries: u32,
     /// Where each turn leads, in the order of the turns; room behind them. There are two at
     /// least.
     pub(super) children: Arc<[Slot<K, V>]>,
@@ -117,21 +119,23 @@ impl<K: Clone, V: Clone> Branch<K, V> {
         }
         Arc::make_mut(&mut self.children)
     }
-    /// Adds a child at a turn that no key takes yet.
+    /// Adds an entry at a turn that no key takes yet.
     pub(super) fn add(&mut self, turn: u32, child: Node<K, V>) {
         let (position, len) = (self.position(turn), self.len());
         let children = self.children_mut(len + 1);
         children[position..=len].rotate_right(1);
         children[position] = Some(child);
         self.turns |= turn;
+        self.entries += 1;
     }
-    /// Takes a child out.
+    /// Takes the entry at a turn out.
     pub(super) fn take(&mut self, turn: u32) {
         let (position, len) = (self.position(turn), self.len());
         let children = self.children_mut(0);
         children[position] = None;
         children[position..len].rotate_left(1);
         self.turns &= !turn;
+        self.entries -= 1;
     }
 }
 
@@ -141,6 +145,12 @@ impl<K, V> Node<K, V> {
         match self {
             Self::Leaf(key, _) => Some(key),
             Self::Branch(branch) => branch.any_key(),
+        }
+    }
+    pub(super) const fn entries(&self) -> u32 {
+        match self {
+            Self::Leaf(..) => 1,
+            Self::Branch(branch) => branch.entries,
         }
     }
     pub(super) const fn is_branch(&self) -> bool {
@@ -156,10 +166,11 @@ impl<K: TrieKey, V> Node<K, V> {
     pub(super) fn of_two(at: usize, since: u32, (own, leaf): (u32, Self), mut other: Self) -> Self {
         let theirs = other.any_key().map_or(1, |key| turn(key.bytes().as_ref(), at));
         other.comes_after(at + 1);
+        let entries = other.entries() + 1;
         let children = if own < theirs { [leaf, other] } else { [other, leaf] };
         let at = u32::try_from(at).expect("a key is shorter than 2 GiB");
         let children = Arc::new(children.map(Some));
-        Self::Branch(Branch { at, turns: own | theirs, since, children })
+        Self::Branch(Branch { at, turns: own | theirs, since, entries, children })
     }
     /// The branch above is at the step before `from` now.
     pub(super) fn comes_after(&mut self, from: usize) {

@@ -26,6 +26,7 @@ proptest! {
     fn it_is_an_ordered_map(
         steps in prop::collection::vec((key(), 0..5_u8, any::<u32>()), 0..80),
         beginning in key(),
+        most in 1..12_usize,
     ) {
         let (mut trie, mut model) = (Trie::default(), BTreeMap::new());
         let mut frozen = Vec::new();
@@ -58,15 +59,22 @@ proptest! {
             prop_assert_eq!(first, model.iter().next().map(|(key, value)| (&**key, value)));
             for (bytes, number) in model {
                 prop_assert_eq!(trie.get(&Key::from_bytes(bytes)), Some(number));
-                let rest = model.range(bytes.clone()..).map(|(_, number)| number);
-                prop_assert!(trie.values_from(&Key::from_bytes(bytes)).unwrap().eq(rest));
             }
             let expected = model.get(&beginning);
             prop_assert_eq!(trie.get(&Key::from_bytes(&beginning)), expected);
-            let rest = trie.values_from(&Key::from_bytes(&beginning));
-            prop_assert_eq!(rest.is_some(), expected.is_some());
             let beginning_so = model.iter().filter(|(key, _)| key.starts_with(&beginning));
             prop_assert!(trie.starting_with(&beginning).eq(beginning_so.map(|(_, n)| n)));
+            let parts = trie.split(most);
+            prop_assert!(parts.iter().flatten().eq(trie));
+            for mut part in parts {
+                prop_assert!((1..=most).contains(&part.len()));
+                prop_assert_eq!(part.len(), part.iter().count());
+                // A part is a trie like any other.
+                let mut expected = BTreeMap::from_iter(contents(&part));
+                part.insert(Key::from_bytes(&beginning), 7);
+                expected.insert(beginning.clone(), 7);
+                prop_assert_eq!(contents(&part), model_contents(&expected));
+            }
         }
     }
 }
@@ -77,10 +85,10 @@ fn a_long_chain_ends_without_a_deep_stack() {
     let leaf = || Node::<Key, u32>::Leaf(Key::from_bytes(&[]), 0_u32);
     let mut node: Node<Key, u32> = leaf();
     for at in (0..DEPTH).rev() {
-        let children = Arc::new([Some(leaf()), Some(node)]);
-        node = Node::Branch(Branch { at, turns: 3, since: 0, children });
+        let (entries, children) = (node.entries() + 1, Arc::new([Some(leaf()), Some(node)]));
+        node = Node::Branch(Branch { at, turns: 3, since: 0, entries, children });
     }
-    let trie = Trie { root: Some(node), len: DEPTH as usize + 1 };
+    let trie = Trie { root: Some(node) };
     let clone = trie.clone();
     drop(trie);
     assert_eq!(clone.iter().count(), DEPTH as usize + 1);

@@ -54,11 +54,11 @@ fn pieces_add_up_to_the_answer() {
     let [running, unreachable, removed] = work::many_tasks();
     for (view, rules, counts) in [
         (view(), "{}", [0, 0, 0]),
-        (running.clone(), "{}", [150, 0, 0]),
-        (running, without_eve, [100, 0, 0]),
-        (unreachable.clone(), "{}", [0, 150, 0]),
-        (unreachable, without_eve, [0, 100, 0]),
-        (removed, without_eve, [0, 0, 100]),
+        (running.clone(), "{}", [600, 0, 0]),
+        (running, without_eve, [500, 0, 0]),
+        (unreachable.clone(), "{}", [0, 600, 0]),
+        (unreachable, without_eve, [0, 500, 0]),
+        (removed, without_eve, [0, 0, 500]),
     ] {
         let authorizer = Authorizer::new(Acls::parse(rules).unwrap());
         let source = Source { view, offers: Offers::default(), authorizer, principal: None };

@@ -13,9 +13,9 @@ use crate::state::Agent;
 /// `unreachable_slaves` too, of which `/state` has the number under that name.
 pub(super) fn lists(source: &Arc<Source>, slave_id: Option<&str>, detail: Detail) -> Document {
     let (mut document, picture) = (Document::default(), source.picture());
-    let state = &picture.view.state;
-    let is_wanted = |agent: &&Agent| slave_id.is_none_or(|id| agent.id.as_str() == id);
-    let counted = || state.counted_agents().filter(is_wanted);
+    let is_wanted = |agent: &&Arc<Agent>| slave_id.is_none_or(|id| agent.id.as_str() == id);
+    let wanted = || picture.view.state.shared_agents().filter(is_wanted);
+    let counted = || wanted().filter(|agent| agent.is_counted());
     let away = counted().filter(|agent| !picture.view.has_returned(&agent.id));
     let slave = move |picture: &Picture<'_>, agent: &Agent, out: &mut Vec<u8>| {
         put(&Slave::of(picture, agent, detail), out);
@@ -28,7 +28,7 @@ pub(super) fn lists(source: &Arc<Source>, slave_id: Option<&str>, detail: Detail
     });
     if detail == Detail::Full {
         document.text(r#"],"unreachable_slaves":["#);
-        let unreachable = state.unreachable_agents().filter(is_wanted);
+        let unreachable = wanted().filter(|agent| agent.presence.unreachable_since().is_some());
         document.agents((source, unreachable), Joined::ByCommas, slave);
     }
     document.text("]");

@@ -149,20 +149,20 @@ fn launch(state: &mut State, index: u64, framework_id: &FrameworkId) {
     accept(state, index, framework_id, tasks);
 }
 
-/// 150 tasks, of which the second fifty are Eve's: as they begin, while their agent is
+/// 600 tasks, of which the second hundred are Eve's: as they begin, while their agent is
 /// unreachable, and when their framework is removed.
 pub(in crate::http) fn many_tasks() -> [View; 3] {
     let mut state = state();
     let framework_id = subscribe(&mut state, 5);
     let launched = |number| {
-        let user = (number / 50 == 1).then(|| "eve".to_owned());
+        let user = (number / 100 == 1).then(|| "eve".to_owned());
         let command = Some(v1::CommandInfo { user, ..v1::CommandInfo::default() });
         let wire = v1::TaskInfo { command, ..v1::TaskInfo::default() }.encode_to_vec().into();
         let name = format!("t{number}");
-        let task = TaskInfo { task_id: task_id(&name), name, resources: plain("mem:1"), wire };
+        let task = TaskInfo { task_id: task_id(&name), name, resources: plain("mem:0.25"), wire };
         LaunchedTask { task, executor: None, refused: None }
     };
-    accept(&mut state, 6, &framework_id, (0..150).map(launched).collect());
+    accept(&mut state, 6, &framework_id, (0..600).map(launched).collect());
     let begun = of(&state);
     let (agent_id, deadline) = (AgentId::parse("c-S0").unwrap(), Timestamp::from_nanos(8));
     apply(&mut state, 7, CommandKind::Depart { agents: vec![(agent_id.clone(), deadline)] });
