@@ -1,6 +1,9 @@
 //! Reads and writes the fields of one message in wire form. Must not know what they mean.
 //! Next: `json/encode.rs`.
 
+use std::iter;
+use std::ops::Range;
+
 use bytes::Buf;
 use prost::DecodeError;
 use prost::encoding::{
@@ -58,85 +61,167 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
+/// The texts and messages in a message with their numbers, as far as it can be read.
+pub(crate) struct Contents<'a>(pub(crate) &'a [u8]);
+
+impl<'a> Iterator for Contents<'a> {
+    type Item = (u32, &'a [u8]);
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        // Most are short.
+        if let [key @ 8..0x80, length @ ..0x80, ref rest @ ..] = *self.0
+            && key & 7 == WireType::LengthDelimited as u8
+        {
+            let content;
+            (content, self.0) = rest.split_at_checked(length.into())?;
+            return Some((u32::from(key >> 3), content));
+        }
+        if self.0.is_empty() { None } else { self.next_of_any_form() }
+    }
+}
+
+impl<'a> Contents<'a> {
+    /// The first one under this number.
+    #[inline(always)]
+    pub(crate) fn at(mut self, number: u32) -> Option<&'a [u8]> {
+        self.find(|(found, _)| *found == number).map(|(_, content)| content)
+    }
+
+    fn next_of_any_form(&mut self) -> Option<(u32, &'a [u8])> {
+        let mut rest = Fields(self.0);
+        loop {
+            if let (number, Raw::Delimited(content)) = rest.next()?.ok()? {
+                self.0 = rest.0;
+                return Some((number, content));
+            }
+        }
+    }
+}
+
 /// prost keeps the constructor of its error to itself; its own reader makes the right one.
 fn truncated() -> DecodeError {
     decode_varint(&mut [].as_slice()).expect_err("no bytes are no number")
 }
 
-#[inline]
+#[inline(always)]
 pub(crate) fn put_varint(number: u32, value: u64, out: &mut Vec<u8>) {
-    put_key(number, WireType::Varint, out);
-    put_number(value, out);
+    put_numbers([key(number, WireType::Varint), value], out);
 }
 
-#[inline]
+#[inline(always)]
 pub(crate) fn put_fixed64(number: u32, bits: u64, out: &mut Vec<u8>) {
-    put_key(number, WireType::SixtyFourBit, out);
+    put_numbers([key(number, WireType::SixtyFourBit)], out);
     out.extend_from_slice(&bits.to_le_bytes());
 }
 
-/// A message whose content `write` puts behind its length.
-#[inline]
+#[inline(always)]
+pub(crate) fn put_delimited(number: u32, payload: &[u8], out: &mut Vec<u8>) {
+    put_numbers([key(number, WireType::LengthDelimited), payload.len() as u64], out);
+    out.extend_from_slice(payload);
+}
+
+/// The same as the first field of a message that has nothing else.
+#[inline(always)]
+pub(crate) fn put_wrapped(number: u32, payload: &[u8], out: &mut Vec<u8>) {
+    let length = payload.len();
+    let wrapped = key_len(1) + prost::length_delimiter_len(length) + length;
+    let [outer, inner] = [number, 1].map(|number| key(number, WireType::LengthDelimited));
+    put_numbers([outer, wrapped as u64, inner, length as u64], out);
+    out.extend_from_slice(payload);
+}
+
+/// A message whose content `write` puts behind its length. Most are short.
+#[inline(always)]
 pub(crate) fn put_nested<O: AsMut<Vec<u8>>, T>(
     number: u32,
     out: &mut O,
     write: impl FnOnce(&mut O) -> T,
 ) -> T {
-    put_key(number, WireType::LengthDelimited, out.as_mut());
-    // Most messages are short, and their length takes one byte.
-    let place = out.as_mut().len();
-    out.as_mut().push(0);
+    put_sized(number, 0, out, write)
+}
+
+/// The same for one of about so many bytes. Where that is far off, its length takes other room
+/// than was left for it, and the content is moved.
+#[inline(always)]
+pub(crate) fn put_sized<O: AsMut<Vec<u8>>, T>(
+    number: u32,
+    bytes: usize,
+    out: &mut O,
+    write: impl FnOnce(&mut O) -> T,
+) -> T {
+    let room = prost::length_delimiter_len(bytes);
+    put_numbers([key(number, WireType::LengthDelimited)], out.as_mut());
+    out.as_mut().extend(iter::repeat_n(0, room));
+    let begin = out.as_mut().len();
     let written = write(out);
     let out = out.as_mut();
-    let length = out.len() - place - 1;
-    match u8::try_from(length) {
-        Ok(short) if short < 0x80 => out[place] = short,
-        _ => put_long_length(length, place, out),
+    let length = out.len() - begin;
+    let [low, high] = [length, length >> 7].map(|bits| bits.to_le_bytes()[0]);
+    match (room, length) {
+        (1, ..0x80) => out[begin - 1] = low,
+        (2, 0x80..0x4000) => out[begin - 2..begin].copy_from_slice(&[low | 0x80, high]),
+        _ => put_length(begin - room..begin, out),
     }
     written
 }
 
-/// Moves what is behind `place` as far as its length needs more than one byte.
-fn put_long_length(length: usize, place: usize, out: &mut Vec<u8>) {
-    let begin = place + prost::length_delimiter_len(length);
-    out.resize(begin + length, 0);
-    out.copy_within(place + 1..=place + length, begin);
-    encode_varint(length as u64, &mut &mut out[place..begin]);
-}
-
-#[inline]
-pub(crate) fn put_delimited(number: u32, payload: &[u8], out: &mut Vec<u8>) {
-    put_key(number, WireType::LengthDelimited, out);
-    put_number(payload.len() as u64, out);
-    out.extend_from_slice(payload);
-}
-
-/// The same inside messages that have nothing else: `path` has their fields, the outermost first.
-#[inline(always)]
-pub(crate) fn put_within(path: &[u32], payload: &[u8], out: &mut Vec<u8>) {
-    let framed =
-        |length, number: &u32| key_len(*number) + prost::length_delimiter_len(length) + length;
-    for (depth, number) in path.iter().enumerate() {
-        put_key(*number, WireType::LengthDelimited, out);
-        put_number(path[depth + 1..].iter().rfold(payload.len(), framed) as u64, out);
+/// Puts the length of what is behind `room` in its place.
+fn put_length(room: Range<usize>, out: &mut Vec<u8>) {
+    let length = out.len() - room.end;
+    let begin = room.start + prost::length_delimiter_len(length);
+    if begin != room.end {
+        out.resize(begin.max(room.end) + length, 0);
+        out.copy_within(room.end..room.end + length, begin);
+        out.truncate(begin + length);
     }
-    out.extend_from_slice(payload);
+    encode_varint(length as u64, &mut &mut out[room.start..begin]);
 }
 
-#[inline]
-fn put_key(number: u32, wire_type: WireType, out: &mut Vec<u8>) {
-    put_number(u64::from(number) << 3 | wire_type as u64, out);
+const fn key(number: u32, wire_type: WireType) -> u64 {
+    (number as u64) << 3 | wire_type as u64
 }
 
+/// Most take one byte each, and go in one step.
 #[inline(always)]
-fn put_number(number: u64, out: &mut Vec<u8>) {
-    match u8::try_from(number) {
-        Ok(short) if short < 0x80 => out.push(short),
-        _ => put_long_number(number, out),
+fn put_numbers<const N: usize>(numbers: [u64; N], out: &mut Vec<u8>) {
+    match numbers.iter().all(|number| *number < 0x80) {
+        true => out.extend_from_slice(&numbers.map(|short| short.to_le_bytes()[0])),
+        false => put_long_numbers(&numbers, out),
     }
 }
 
 #[inline(never)]
-fn put_long_number(number: u64, out: &mut Vec<u8>) {
-    encode_varint(number, out);
+fn put_long_numbers(numbers: &[u64], out: &mut Vec<u8>) {
+    numbers.iter().for_each(|number| encode_varint(*number, out));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn contents_are_found_between_other_fields_and_up_to_a_fault() {
+        let (long, mut message) = ([7; 200], Vec::new());
+        put_delimited(1, b"a", &mut message);
+        put_varint(2, 300, &mut message);
+        put_delimited(3, &long, &mut message);
+        put_delimited(16, b"", &mut message);
+        put_delimited(4, b"cut", &mut message);
+        message.pop();
+        let expected: [(u32, &[u8]); 3] = [(1, b"a"), (3, &long), (16, b"")];
+        assert!(Contents(&message).eq(expected));
+    }
+
+    #[test]
+    fn a_message_is_the_same_whatever_size_was_expected() {
+        let sizes = [0, 1, 127, 128, 16_383, 16_384];
+        for (expected, size) in sizes.into_iter().flat_map(|one| sizes.map(|other| (one, other))) {
+            let content: Vec<u8> = (1..=u8::MAX).cycle().take(size).collect();
+            let (mut ours, mut theirs) = (vec![9], vec![9]);
+            put_sized(17, expected, &mut ours, |out| out.extend(&content));
+            prost::encoding::bytes::encode(17, &content, &mut theirs);
+            assert!(ours == theirs, "{size} bytes, where {expected} were expected");
+        }
+    }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use prost::Name;
 use prost::encoding::{btree_map, message, string};
 
-use crate::fields::{put_delimited, put_fixed64, put_nested, put_varint, put_within};
+use crate::fields::{put_delimited, put_fixed64, put_nested, put_sized, put_varint, put_wrapped};
 use crate::json::{self, scalar};
 
 /// The number of a field and its name.
@@ -70,6 +70,26 @@ impl AsMut<Vec<u8>> for Wire {
     }
 }
 
+impl Wire {
+    /// Appends what `write` writes.
+    pub(crate) fn append(out: &mut Vec<u8>, write: impl FnOnce(&mut Self)) {
+        let mut pen = Self(std::mem::take(out));
+        write(&mut pen);
+        *out = pen.0;
+    }
+
+    /// Fields of about so many bytes, in messages that have nothing else: `path` has their
+    /// numbers, the outermost first.
+    pub(crate) fn within(&mut self, path: &[u32], bytes: usize, write: impl FnOnce(&mut Self)) {
+        match path.split_first() {
+            Some((outer, rest)) => {
+                put_sized(*outer, bytes, self, |pen| pen.within(rest, bytes, write));
+            }
+            None => write(self),
+        }
+    }
+}
+
 impl Pen for Wire {
     #[inline(always)]
     fn text(&mut self, field: Field, text: &str) {
@@ -102,7 +122,7 @@ impl Pen for Wire {
     #[inline(always)]
     fn id(&mut self, field: Field, id: Option<&str>) {
         if let Some(id) = id {
-            put_within(&[field.0, 1], id.as_bytes(), &mut self.0);
+            put_wrapped(field.0, id.as_bytes(), &mut self.0);
         }
     }
     #[inline(always)]

@@ -17,7 +17,7 @@ pub use self::given::GivenTask;
 pub use self::summary::{Amount, Summary};
 pub use self::task::ShownTask;
 use super::status::time_info;
-use crate::fields::put_within;
+use crate::fields::put_sized;
 use crate::pen::{Field, Json, Pen, Wire};
 
 /// Room for the wire form of most elements.
@@ -54,11 +54,13 @@ impl Listed<'_> {
             Self::Json => Json::append(out, |pen| {
                 elements.iter().for_each(|element| pen.object(|pen| element.write(pen)));
             }),
-            Self::Wire { within, list } => {
-                let mut pen = Wire(Vec::with_capacity(USUAL_BYTES * elements.len()));
-                pen.list((list, ""), elements, Shown::write);
-                put_within(within, &pen.0, out);
-            }
+            Self::Wire { within, list } => Wire::append(out, |pen| {
+                pen.within(within, USUAL_BYTES * elements.len(), |pen| {
+                    for element in elements {
+                        put_sized(list, USUAL_BYTES, pen, |pen| element.write(pen));
+                    }
+                });
+            }),
         }
     }
 }

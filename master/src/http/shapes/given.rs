@@ -10,7 +10,7 @@ use crate::state::frameworks::Framework;
 use crate::state::tasks::{Executor, Task};
 
 /// What is shown of a task's message.
-pub(crate) fn task(task: &Task) -> GivenTask {
+pub(crate) fn task(task: &Task) -> GivenTask<'_> {
     GivenTask::of(task.info.as_bytes())
 }
 

@@ -1,83 +1,135 @@
-//! What readers are shown of the messages that are kept as they came. These types have only those
-//! fields, so that the others are skipped and cost nothing. Next: `resource.rs`.
+//! What readers are shown of the messages that are kept as they came. Only a field that is there
+//! and is asked for is decoded; one that cannot be counts as absent, for it was checked when it
+//! came. Next: `resource.rs`.
 
 use std::collections::BTreeMap;
 
 use prost::Message;
 use resources::task::TaskStatus;
 
+use crate::fields::Contents;
 use crate::mesos::v1;
 
-/// A part of `mesos.v1.TaskInfo`.
+/// A message in wire form.
+#[derive(Debug)]
+struct Stored<'a> {
+    bytes: &'a [u8],
+    /// One bit for each number under which it has a text or a message; none that is shown has a
+    /// number beyond them.
+    numbers: u32,
+}
+
+impl<'a> Stored<'a> {
+    #[inline(always)]
+    fn of(bytes: &'a [u8]) -> Self {
+        let bits = Contents(bytes).map(|(number, _)| 1_u32.unbounded_shl(number));
+        Self { bytes, numbers: bits.fold(0, |all, bit| all | bit) }
+    }
+
+    #[inline(always)]
+    const fn has(&self, number: u32) -> bool {
+        self.numbers & 1 << number != 0
+    }
+
+    #[inline(always)]
+    fn content(&self, number: u32) -> Option<&'a [u8]> {
+        if self.has(number) { Contents(self.bytes).at(number) } else { None }
+    }
+
+    #[inline(always)]
+    fn message<M: Message + Default>(&self, number: u32) -> Option<M> {
+        if self.has(number) { self.decode(number) } else { None }
+    }
+
+    #[inline(never)]
+    fn decode<M: Message + Default>(&self, number: u32) -> Option<M> {
+        M::decode(self.content(number)?).ok()
+    }
+}
+
+/// A `mesos.v1.TaskInfo`.
+#[derive(Debug)]
+pub struct GivenTask<'a>(Stored<'a>);
+
+/// The part of it that is a map.
 #[derive(Message)]
-pub struct GivenTask {
-    #[prost(message, optional, tag = "5")]
-    executor: Option<Executor>,
-    #[prost(message, optional, tag = "7")]
-    command: Option<Command>,
-    /// How its health is checked.
-    #[prost(message, optional, boxed, tag = "8")]
-    pub health_check: Option<Box<v1::HealthCheck>>,
-    /// What it runs in.
-    #[prost(message, optional, boxed, tag = "9")]
-    pub container: Option<Box<v1::ContainerInfo>>,
-    /// Its framework's marks.
-    #[prost(message, optional, tag = "10")]
-    pub labels: Option<v1::Labels>,
-    /// How it is found.
-    #[prost(message, optional, boxed, tag = "11")]
-    pub discovery: Option<Box<v1::DiscoveryInfo>>,
-    /// How it is ended.
-    #[prost(message, optional, tag = "12")]
-    pub kill_policy: Option<v1::KillPolicy>,
-    /// The most that it may use, by resource.
+struct Limits {
     #[prost(btree_map = "string, message", tag = "15")]
-    pub limits: BTreeMap<String, v1::value::Scalar>,
+    limits: BTreeMap<String, v1::value::Scalar>,
 }
 
-#[derive(Message)]
-struct Executor {
-    #[prost(message, optional, tag = "7")]
-    command: Option<Command>,
-}
-
-#[derive(Message)]
-struct Command {
-    #[prost(string, optional, tag = "5")]
-    user: Option<String>,
-}
-
-impl GivenTask {
-    /// Of a stored message. One that cannot be read is empty: it was checked when it came.
+impl<'a> GivenTask<'a> {
+    /// Of a stored message.
+    #[inline(always)]
     #[must_use]
-    pub fn of(stored: &[u8]) -> Self {
-        Self::decode(stored).unwrap_or_default()
+    pub fn of(stored: &'a [u8]) -> Self {
+        Self(Stored::of(stored))
     }
 
     /// Whom it says that it runs as; as its framework's user when nobody.
     #[must_use]
-    pub fn user(&self) -> Option<&str> {
-        let of_executor = self.executor.as_ref().and_then(|executor| executor.command.as_ref());
-        self.command.iter().chain(of_executor).find_map(|command| command.user.as_deref())
+    pub fn user(&self) -> Option<&'a str> {
+        const EXECUTOR: u32 = 5;
+        /// Of a task and of an executor alike.
+        const COMMAND: u32 = 7;
+        const USER: u32 = 5;
+        let user = |command: Option<&'a [u8]>| Contents(command?).at(USER);
+        let of_executor = || user(Contents(self.0.content(EXECUTOR)?).at(COMMAND));
+        let user = user(self.0.content(COMMAND)).or_else(of_executor);
+        str::from_utf8(user?).ok()
+    }
+
+    #[inline(always)]
+    pub(super) fn health_check(&self) -> Option<v1::HealthCheck> {
+        self.0.message(8)
+    }
+    #[inline(always)]
+    pub(super) fn container(&self) -> Option<v1::ContainerInfo> {
+        self.0.message(9)
+    }
+    #[inline(always)]
+    pub(super) fn labels(&self) -> Option<v1::Labels> {
+        self.0.message(10)
+    }
+    #[inline(always)]
+    pub(super) fn discovery(&self) -> Option<v1::DiscoveryInfo> {
+        self.0.message(11)
+    }
+    #[inline(always)]
+    pub(super) fn kill_policy(&self) -> Option<v1::KillPolicy> {
+        self.0.message(12)
+    }
+    /// The most that it may use, by resource.
+    #[inline(always)]
+    pub(super) fn limits(&self) -> Option<BTreeMap<String, v1::value::Scalar>> {
+        if self.0.has(15) { Some(Limits::decode(self.0.bytes).ok()?.limits) } else { None }
     }
 }
 
-/// A part of `mesos.v1.TaskStatus`.
-#[derive(Message)]
-pub(super) struct GivenStatus {
-    #[prost(message, optional, tag = "12")]
-    pub(super) labels: Option<v1::Labels>,
-    #[prost(message, optional, boxed, tag = "13")]
-    pub(super) container_status: Option<Box<v1::ContainerStatus>>,
-    #[prost(message, optional, tag = "15")]
-    pub(super) check_status: Option<v1::CheckStatusInfo>,
-    #[prost(message, optional, tag = "16")]
-    pub(super) limitation: Option<v1::TaskResourceLimitation>,
-}
+/// A `mesos.v1.TaskStatus`.
+pub(super) struct GivenStatus<'a>(Stored<'a>);
 
-impl GivenStatus {
+impl<'a> GivenStatus<'a> {
     /// Of a status on record.
-    pub(super) fn of(status: &TaskStatus) -> Self {
-        Self::decode(status.wire.as_bytes()).unwrap_or_default()
+    #[inline(always)]
+    pub(super) fn of(status: &'a TaskStatus) -> Self {
+        Self(Stored::of(status.wire.as_bytes()))
+    }
+
+    #[inline(always)]
+    pub(super) fn labels(&self) -> Option<v1::Labels> {
+        self.0.message(12)
+    }
+    #[inline(always)]
+    pub(super) fn container_status(&self) -> Option<v1::ContainerStatus> {
+        self.0.message(13)
+    }
+    #[inline(always)]
+    pub(super) fn check_status(&self) -> Option<v1::CheckStatusInfo> {
+        self.0.message(15)
+    }
+    #[inline(always)]
+    pub(super) fn limitation(&self) -> Option<v1::TaskResourceLimitation> {
+        self.0.message(16)
     }
 }

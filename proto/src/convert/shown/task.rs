@@ -109,13 +109,15 @@ impl Shown for Sibling<'_> {
             }
         }
         let given = GivenTask::of(task.info);
-        write_given_labels((11, "labels"), given.labels.as_ref(), pen);
-        pen.built((12, "discovery"), given.discovery.as_deref());
-        pen.built((13, "container"), given.container.as_deref());
+        write_given_labels((11, "labels"), given.labels().as_ref(), pen);
+        pen.built((12, "discovery"), given.discovery().as_ref());
+        pen.built((13, "container"), given.container().as_ref());
         pen.optional_text((14, "user"), given.user());
-        pen.built((15, "health_check"), given.health_check.as_deref());
-        pen.built((16, "kill_policy"), given.kill_policy.as_ref());
-        pen.built_map((17, "limits"), &given.limits);
+        pen.built((15, "health_check"), given.health_check().as_ref());
+        pen.built((16, "kill_policy"), given.kill_policy().as_ref());
+        if let Some(limits) = given.limits() {
+            pen.built_map((17, "limits"), &limits);
+        }
     }
 }
 
@@ -141,11 +143,11 @@ impl Shown for TaskStatus {
             pen.bytes((11, "uuid"), &uuid.0);
         }
         let given = GivenStatus::of(self);
-        write_given_labels((12, "labels"), given.labels.as_ref(), pen);
-        pen.built((13, "container_status"), given.container_status.as_deref());
+        write_given_labels((12, "labels"), given.labels().as_ref(), pen);
+        pen.built((13, "container_status"), given.container_status().as_ref());
         write_time((14, "unreachable_time"), self.unreachable_at, pen);
-        pen.built((15, "check_status"), given.check_status.as_ref());
-        pen.built((16, "limitation"), given.limitation.as_ref());
+        pen.built((15, "check_status"), given.check_status().as_ref());
+        pen.built((16, "limitation"), given.limitation().as_ref());
     }
 }
 
@@ -153,6 +155,7 @@ const fn state(state: TaskState) -> (i32, &'static str) {
     (state.number(), state.as_str())
 }
 
+#[inline(always)]
 fn write_given_labels(field: Field, given: Option<&v1::Labels>, pen: &mut impl Pen) {
     if let Some(given) = given {
         write_labels(field, given.labels.iter().map(|it| (&*it.key, it.value.as_deref())), pen);

@@ -36,26 +36,26 @@ fn write_task(task: &ShownTask<'_>, resources: &OnceCell<Vec<u8>>, pen: &mut Jso
     pen.text(key("slave_id"), task.agent_id.as_str());
     pen.text(key("state"), task.state.as_str());
     pen.common(resources, |pen| pen.value(key("resources"), &Summary::of(task.resources)));
-    if !given.limits.is_empty() {
-        let limits = given.limits.iter().map(|(name, most)| (name, limit(most)));
+    if let Some(limits) = given.limits() {
+        let limits = limits.iter().map(|(name, most)| (name, limit(most)));
         pen.value(key("limits"), &limits.collect::<BTreeMap<_, _>>());
     }
     pen.text(key("role"), task.role.as_str());
     // The last one alone: the ones before are not kept.
     pen.array(key("statuses"), task.status, write_status);
     pen.optional_text(key("user"), given.user());
-    write_labels(given.labels.as_ref(), pen);
-    pen.built(key("discovery"), given.discovery.as_deref());
-    pen.built(key("container"), given.container.as_deref());
-    pen.built(key("health_check"), given.health_check.as_deref());
+    write_labels(given.labels().as_ref(), pen);
+    pen.built(key("discovery"), given.discovery().as_ref());
+    pen.built(key("container"), given.container().as_ref());
+    pen.built(key("health_check"), given.health_check().as_ref());
 }
 
 fn write_status(status: &TaskStatus, pen: &mut Json) {
     let given = GivenStatus::of(status);
     pen.text(key("state"), status.state.as_str());
     pen.double(key("timestamp"), seconds(status.at));
-    write_labels(given.labels.as_ref(), pen);
-    pen.built(key("container_status"), given.container_status.as_deref());
+    write_labels(given.labels().as_ref(), pen);
+    pen.built(key("container_status"), given.container_status().as_ref());
     if let Some(healthy) = status.healthy {
         pen.flag(key("healthy"), healthy);
     }
