@@ -15,6 +15,7 @@ use resources::resource::Resource;
 use resources::role::Role;
 use resources::task::{ExecutorInfo, ExecutorName, StatusReason, StatusSource};
 use resources::task::{TaskState, TaskStatus};
+use resources::text::Text;
 use resources::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +51,7 @@ pub struct Task {
     /// The role that its resources are allocated to.
     pub role: Role,
     /// Shown to users.
-    pub name: String,
+    pub name: Text,
     /// What it uses itself, in unallocated form.
     pub resources: Arc<[Resource]>,
     /// Where it stands by the agent's last word, which its framework may not have heard yet.

@@ -192,7 +192,7 @@ impl Judge<'_> {
                 agent_id: agent.id.clone(),
                 executor_id: executor_id.clone(),
                 role: role.clone(),
-                name: info.name,
+                name: info.name.into(),
                 resources: info.resources.into(),
                 state: TaskState::Staging,
                 status: None,
