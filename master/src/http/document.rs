@@ -16,7 +16,9 @@ use parking_lot::Mutex;
 use tokio::task::JoinError;
 
 /// Elements from which on a piece is full.
-const PIECE_ELEMENTS: usize = 512;
+const PIECE_ELEMENTS: usize = 1_024;
+/// Room for most pieces. One that grew to it would leave a block of each size with its thread.
+const PIECE_BYTES: usize = 1 << 20;
 /// Pieces that are made at a time: as many as there are processors on a small machine.
 const PIECES_AT_ONCE: usize = 4;
 /// Bytes that stay empty before a piece. The library copies it behind the few bytes of a chunk's
@@ -181,7 +183,7 @@ impl Drop for Made {
 }
 
 fn make(parts: Piece, spare: Spare) -> Bytes {
-    let mut piece = spare.lock().pop().unwrap_or_default();
+    let mut piece = spare.lock().pop().unwrap_or_else(|| Vec::with_capacity(PIECE_BYTES));
     piece.resize(LEAD_BYTES, 0);
     parts.into_iter().for_each(|part| part(&mut piece));
     Bytes::from_owner(Made(piece, spare))
