@@ -128,7 +128,7 @@ impl Attempt<'_> {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let incoming = match timeout(patience.answer, client.session(request)).await {
-            Err(_) => return End::Lost("no answer".to_owned()),
+            Err(_) => return End::Unanswered,
             Ok(Err(status)) => return ended(&status),
             Ok(Ok(response)) => {
                 seeker.offered(turn(response.metadata()));
@@ -149,8 +149,10 @@ impl Attempt<'_> {
         target: &Address,
         seeker: &mut Seeker,
     ) -> End {
-        let mut silence_max = WELCOME_TIMEOUT;
-        let mut deadline = Instant::now() + silence_max;
+        // None until the agent is registered.
+        let mut silence_max = None;
+        let deadline_after = |most: Option<_>| Instant::now() + most.unwrap_or(WELCOME_TIMEOUT);
+        let mut deadline = deadline_after(silence_max);
         // The stream ends right behind a refusal or a farewell, sooner than the core has heard it.
         let mut has_said_all = false;
         let mut term = Term::default();
@@ -159,8 +161,8 @@ impl Attempt<'_> {
                 biased;
                 signal = signals.recv() => match signal {
                     Some(Signal::Registered { agent_id, ping_interval }) => {
-                        silence_max = ping_interval.saturating_mul(SILENT_INTERVALS);
-                        deadline = Instant::now() + silence_max;
+                        silence_max = Some(ping_interval.saturating_mul(SILENT_INTERVALS));
+                        deadline = deadline_after(silence_max);
                         seeker.registered(target, agent_id.as_str(), term);
                     }
                     Some(Signal::Close { reason, pause: Pause::Short }) => {
@@ -183,7 +185,7 @@ impl Attempt<'_> {
                     match convert::master_from_wire(envelope) {
                         Ok((fence, message)) => {
                             if matches!(message, MasterMessage::Ping) {
-                                deadline = Instant::now() + silence_max;
+                                deadline = deadline_after(silence_max);
                             }
                             (term, has_said_all) = (fence.term, is_last(&message));
                             self.driver.received(self.id, fence, message).await;
@@ -192,7 +194,8 @@ impl Attempt<'_> {
                     }
                 }
                 () = tokio::time::sleep_until(deadline) => {
-                    return End::Lost(format!("no ping for {silence_max:?}"));
+                    let silent = |time| End::Lost(format!("no ping for {time:?}"));
+                    return silence_max.map_or(End::Unanswered, silent);
                 }
             }
         }

@@ -7,6 +7,10 @@
 //! reached do not count: the next one is asked at once, and each at most once a pause. After 2 s of
 //! it the pauses grow to 500 ms: no election is near, and many agents ask. All pauses are random in
 //! part, so that agents which lost one master do not come back as one.
+//!
+//! An agent with a late turn is one of very many. Its pauses grow to that turn, and when a master
+//! takes its call and does not answer, it waits twice as long as before: a leader that is slower
+//! than the turns would else spend all its time on calls that were given up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,6 +29,8 @@ const PAUSE_FAST_MAX: Duration = Duration::from_millis(30);
 const FAST_FOR: Duration = Duration::from_secs(2);
 const PAUSE_SLOW_MIN: Duration = Duration::from_millis(60);
 const PAUSE_SLOW_MAX: Duration = Duration::from_millis(500);
+/// Well below the 75 s after which an agent is unreachable, unless the masters are told otherwise.
+const PAUSE_UNANSWERED_MAX: Duration = Duration::from_secs(30);
 const PAUSE_REFUSED_MIN: Duration = Duration::from_millis(50);
 const PAUSE_REFUSED_MAX: Duration = Duration::from_secs(60);
 /// A master that could not be reached is not followed to for this long, whoever names it.
@@ -49,7 +55,9 @@ pub(super) enum End {
     NotLeading(Address),
     /// No connection to this master.
     Unreachable(String),
-    /// No answer, a broken stream, or a lower fence.
+    /// This master has taken the call or the registration, and has not answered in time.
+    Unanswered,
+    /// A broken or silent stream, or a lower fence.
     Lost(String),
     /// A rule refused the agent.
     Refused(String),
@@ -86,6 +94,7 @@ pub(super) struct Seeker {
     failures: u32,
     slow_pauses: u32,
     refusals: u32,
+    unanswered: u32,
     unreachable: BTreeMap<Address, Instant>,
     /// Masters that could not be reached since the last pause or answer.
     refused_in_row: u32,
@@ -112,6 +121,7 @@ impl Seeker {
             failures: 0,
             slow_pauses: 0,
             refusals: 0,
+            unanswered: 0,
             unreachable: BTreeMap::new(),
             refused_in_row: 0,
             is_told: false,
@@ -157,6 +167,7 @@ impl Seeker {
         self.failures = 0;
         self.slow_pauses = 0;
         self.refusals = 0;
+        self.unanswered = 0;
         self.unreachable.clear();
         // The next search begins with the others: this one has just been lost.
         if let Some(position) = self.masters.iter().position(|master| master == target) {
@@ -194,6 +205,12 @@ impl Seeker {
                 }
                 self.refused_in_row = 0;
                 Ok(pause)
+            }
+            End::Unanswered => {
+                let pause = self.search(target, "no answer", now);
+                self.unanswered = self.unanswered.saturating_add(1);
+                let turn = doubled(self.turn, self.unanswered, PAUSE_UNANSWERED_MAX);
+                Ok(pause.max(self.jitter(turn)))
             }
             End::Lost(reason) => Ok(self.search(target, &reason, now)),
             End::Refused(reason) => {
@@ -244,7 +261,7 @@ impl Seeker {
             return self.random.random_range(PAUSE_FAST_MIN..=PAUSE_FAST_MAX);
         }
         self.slow_pauses = self.slow_pauses.saturating_add(1);
-        self.jitter(doubled(PAUSE_SLOW_MIN, self.slow_pauses - 1, PAUSE_SLOW_MAX))
+        self.jitter(doubled(PAUSE_SLOW_MIN, self.slow_pauses - 1, PAUSE_SLOW_MAX.max(self.turn)))
     }
 
     /// Between half of it and all of it.

@@ -170,3 +170,44 @@ fn a_lost_session_waits_for_its_turn_once() {
         [0, 1].map(|at| seeker.next(&masters[at], End::Lost(String::new()), Instant::now()));
     assert_eq!(pauses, [Ok(turn), Ok(Duration::ZERO)]);
 }
+
+/// One whose session was lost, and whose turn has come.
+fn after_its_turn(turn: Duration, lost_at: Instant) -> Seeker {
+    let (mut seeker, master) = (seeker(&["a:1"]), address("a:1"));
+    seeker.offered(turn);
+    seeker.registered(&master, "S0", Term(1));
+    seeker.next(&master, lost(), lost_at).unwrap();
+    seeker
+}
+
+#[test]
+fn one_of_very_many_gives_a_leader_that_does_not_answer_ever_more_time() {
+    let (master, now) = (address("a:1"), Instant::now());
+    let mut seeker = after_its_turn(Duration::from_secs(3), now);
+    for most in [6, 12, 24, 30, 30].map(Duration::from_secs) {
+        let pause = seeker.next(&master, End::Unanswered, now).unwrap();
+        assert!((most / 2..=most).contains(&pause), "{pause:?}");
+    }
+    seeker.registered(&master, "S0", Term(1));
+    seeker.next(&master, lost(), now).unwrap();
+    assert!(seeker.next(&master, End::Unanswered, now).unwrap() <= Duration::from_secs(6), "anew");
+}
+
+#[test]
+fn one_of_few_asks_again_soon() {
+    let now = Instant::now();
+    let mut seeker = after_its_turn(Duration::ZERO, now);
+    for _ in 0..20 {
+        let pause = seeker.next(&address("a:1"), End::Unanswered, now + FAST_FOR).unwrap();
+        assert!(pause <= PAUSE_SLOW_MAX, "{pause:?}");
+    }
+}
+
+#[test]
+fn without_a_leader_pauses_grow_to_the_turn() {
+    let (turn, now) = (Duration::from_secs(8), Instant::now());
+    let mut seeker = after_its_turn(turn, now);
+    let mut pauses = (0..20).map(|_| seeker.next(&address("a:1"), lost(), now + turn).unwrap());
+    assert!(pauses.next().unwrap() <= PAUSE_SLOW_MIN);
+    assert!(pauses.skip(10).all(|pause| (turn / 2..=turn).contains(&pause)));
+}
