@@ -1,7 +1,9 @@
 //! `holdfast bench agents`: many emulated agents on a local cluster. Measures how fast they
 //! register, what the leader needs for them, their reservations and their tasks, how fast it tells
 //! of them, and how fast all come back after a change of leader while an operator goes on. Next:
-//! `bench/swarm.rs`.
+//! `agents/reads.rs`, `swarm.rs`.
+
+mod reads;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -10,7 +12,6 @@ use chaos::client::Client;
 use chaos::cluster::{Cluster, Member};
 use chaos::process::Signal;
 use chaos::{observe, wait};
-use serde_json::json;
 
 use super::load::{self, Storm, Tasks};
 use super::meter::Meter;
@@ -33,9 +34,6 @@ const SHARING: u32 = 100;
 
 /// How often each agent is offered to frameworks that decline.
 const CYCLES: usize = 5;
-
-/// How often the state is read in each form.
-const READS: usize = 7;
 
 /// How long any state may take to come about.
 const DEADLINE: Duration = Duration::from_secs(600);
@@ -168,6 +166,7 @@ impl Bench {
         let sum = ids.len() * self.tasks;
         say(&format!("{sum} tasks run after {:.2} s", begin.elapsed().as_secs_f64()))?;
         self.tell_cost(leader, &meter, sum, "task")?;
+        self.at_rest().await?;
         self.read_state(leader).await?;
 
         self.change_leader(leader, &mut swarm, &ids).await?;
@@ -198,29 +197,6 @@ impl Bench {
             Tasks::subscribe(&self.client, address).await.map(|tasks| (leader, tasks))
         });
         waited.await.map_err(|error| format!("{error:#}"))
-    }
-
-    /// How long the leader takes to tell everything, in each form.
-    async fn read_state(&self, leader: usize) -> Result<(), String> {
-        let (address, call) = (&self.cluster.masters()[leader], json!({"type": "GET_STATE"}));
-        for (name, path, call, accept) in [
-            ("/state", "/state", None, "application/json"),
-            ("GET_STATE as JSON", "/api/v1", Some(&call), "application/json"),
-            ("GET_STATE as protobuf", "/api/v1", Some(&call), "application/x-protobuf"),
-        ] {
-            let before = self.resident(leader)?;
-            let (mut times, mut size, mut more) = (Vec::new(), 0, 0);
-            for _ in 0..READS {
-                let begin = Instant::now();
-                let read = self.client.drain((address, path), call, accept).await;
-                size = read.map_err(|error| format!("{name}: {error}"))? >> 20;
-                times.push(begin.elapsed());
-                more = more.max(self.resident(leader)?.saturating_sub(before));
-            }
-            times.sort_unstable();
-            say(&format!("{name}: {size} MiB, {}; up to {more} KiB more", spread(&times)))?;
-        }
-        Ok(())
     }
 
     /// Kills the leader, and measures how all agents come back and an operator's calls meanwhile.

@@ -1,0 +1,55 @@
+//! The step of `holdfast bench agents` that reads the whole state. Next: `../swarm.rs`.
+
+use std::time::{Duration, Instant};
+
+use chaos::wait;
+use serde_json::json;
+
+use super::{Bench, DEADLINE, say, spread};
+
+/// How often the state is read in each form.
+const READS: usize = 7;
+
+/// The masters are at rest when they take no more than half a processor for so long.
+const REST: Duration = Duration::from_secs(2);
+
+impl Bench {
+    /// Waits for the end of what the last step has left the masters to do, such as a snapshot:
+    /// its time and its memory are not those of the next one.
+    pub(super) async fn at_rest(&self) -> Result<(), String> {
+        let waited = wait::until("the masters are at rest", DEADLINE, async || {
+            let masters = 0..self.cluster.masters().len();
+            let meters: Vec<_> = masters.map(|it| self.meter(it)).collect::<Result<_, _>>()?;
+            wait::some(REST).await;
+            let each = meters.iter().map(|meter| meter.read().map(|(_, spent)| spent));
+            match each.sum::<Result<Duration, _>>()? {
+                spent if spent > REST / 2 => Err(format!("they took {spent:?} in {REST:?}")),
+                _ => Ok(()),
+            }
+        });
+        waited.await.map_err(|error| format!("{error:#}"))
+    }
+
+    /// How long the leader takes to tell everything, in each form.
+    pub(super) async fn read_state(&self, leader: usize) -> Result<(), String> {
+        let (address, call) = (&self.cluster.masters()[leader], json!({"type": "GET_STATE"}));
+        for (name, path, call, accept) in [
+            ("/state", "/state", None, "application/json"),
+            ("GET_STATE as JSON", "/api/v1", Some(&call), "application/json"),
+            ("GET_STATE as protobuf", "/api/v1", Some(&call), "application/x-protobuf"),
+        ] {
+            let before = self.resident(leader)?;
+            let (mut times, mut size, mut more) = (Vec::new(), 0, 0);
+            for _ in 0..READS {
+                let begin = Instant::now();
+                let read = self.client.drain((address, path), call, accept).await;
+                size = read.map_err(|error| format!("{name}: {error}"))? >> 20;
+                times.push(begin.elapsed());
+                more = more.max(self.resident(leader)?.saturating_sub(before));
+            }
+            times.sort_unstable();
+            say(&format!("{name}: {size} MiB, {}; up to {more} KiB more", spread(&times)))?;
+        }
+        Ok(())
+    }
+}
