@@ -145,7 +145,8 @@ pub async fn leader(
     wait::until("a leader", deadline, async || {
         let mut last = "no master".to_owned();
         for (place, master) in cluster.layout().masters.iter().enumerate() {
-            match client.get(&master.http, "/slaves").await {
+            // Only a leader answers, and of no agent: all of them may be gigabytes.
+            match client.get(&master.http, "/slaves?slave_id=none").await {
                 Ok(_) => return Ok(place),
                 Err(error) => last = error,
             }
