@@ -3,6 +3,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use redb::{Builder, Database, DatabaseError, StorageBackend, StorageError};
 
@@ -17,27 +18,44 @@ const CACHE_BYTES: usize = 16 << 20;
 /// is compacted if it is longer than this, and than so many times what it holds.
 const COMPACTED_FROM_BYTES: u64 = 256 << 20;
 const COMPACTED_FROM_TIMES: u64 = 4;
+/// Bytes after which a file is synced in the middle of a transaction. A sync of the journal waits
+/// for what the disk has been given before it: behind a whole snapshot it would count as a stall,
+/// and cost the leader its office.
+const UNSYNCED_BYTES_MAX: usize = 4 << 20;
 
 /// A file of our environment, in the database's terms. The lock against a second process is
 /// taken by the environment when it opens the file.
 #[derive(Debug)]
-struct Backend(Box<dyn File>);
+struct Backend {
+    file: Box<dyn File>,
+    /// Bytes written since the last sync.
+    unsynced: AtomicUsize,
+}
+
+impl Backend {
+    fn new(file: Box<dyn File>) -> Self {
+        Self { file, unsynced: AtomicUsize::new(0) }
+    }
+}
 
 impl StorageBackend for Backend {
     fn len(&self) -> io::Result<u64> {
-        self.0.len()
+        self.file.len()
     }
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read(offset, out)
+        self.file.read(offset, out)
     }
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file.set_len(len)
     }
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.unsynced.store(0, Ordering::Relaxed);
+        self.file.sync_data()
     }
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write(offset, data)
+        self.file.write(offset, data)?;
+        let unsynced = self.unsynced.fetch_add(data.len(), Ordering::Relaxed) + data.len();
+        if unsynced >= UNSYNCED_BYTES_MAX { self.sync_data() } else { Ok(()) }
     }
 }
 
@@ -51,7 +69,7 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
         let unfinished = path.with_extension("new");
         let file = open_file(disk, &unfinished)?;
         file.set_len(0).map_err(io)?;
-        let created = Builder::new().create_with_backend(Backend(file));
+        let created = Builder::new().create_with_backend(Backend::new(file));
         let closed = created.and_then(Database::close);
         closed.map_err(|error| refusal(&unfinished, error))?;
         disk.rename(&unfinished, path).map_err(io)?;
@@ -60,7 +78,7 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
         Builder::new()
             .set_cache_size(CACHE_BYTES)
             .set_check_integrity_on_open(true)
-            .create_with_backend(Backend(file))
+            .create_with_backend(Backend::new(file))
             .map_err(|error| refusal(path, error))
     };
     let file = open_file(disk, path)?;
@@ -138,12 +156,55 @@ pub(crate) fn invalid_data(error: Undecodable) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
     use redb::{ReadableDatabase as _, TableDefinition};
 
     use super::*;
     use crate::env::Environment;
 
     const ROWS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("rows");
+
+    /// Counts the bytes that were written before each sync.
+    #[derive(Debug)]
+    struct Counting(Box<dyn File>, Arc<Mutex<Vec<usize>>>);
+
+    impl File for Counting {
+        fn len(&self) -> io::Result<u64> {
+            self.0.len()
+        }
+        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+            self.0.read(offset, out)
+        }
+        fn set_len(&self, len: u64) -> io::Result<()> {
+            self.0.set_len(len)
+        }
+        fn sync_data(&self) -> io::Result<()> {
+            self.1.lock().push(0);
+            Ok(())
+        }
+        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+            *self.1.lock().last_mut().unwrap() += data.len();
+            self.0.write(offset, data)
+        }
+    }
+
+    #[test]
+    fn a_large_transaction_reaches_the_disk_in_steps() {
+        let (folder, steps) = (tempfile::tempdir().unwrap(), Arc::new(Mutex::new(vec![0])));
+        let file = Environment::os().disk.open(&folder.path().join("snapshot")).unwrap();
+        let backend = Backend::new(Box::new(Counting(file, Arc::clone(&steps))));
+        let database = Builder::new().create_with_backend(backend).unwrap();
+        let (write, row) = (database.begin_write().unwrap(), vec![7; 100_000]);
+        for key in 0..200 {
+            write.open_table(ROWS).unwrap().insert(key, &row[..]).unwrap();
+        }
+        write.commit().unwrap();
+        let steps = steps.lock().clone();
+        assert!(steps.iter().sum::<usize>() > 4 * UNSYNCED_BYTES_MAX);
+        assert!(steps.iter().all(|bytes| *bytes < 2 * UNSYNCED_BYTES_MAX), "{steps:?}");
+    }
 
     #[test]
     fn l18_a_file_that_is_mostly_free_is_compacted() {
