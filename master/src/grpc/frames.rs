@@ -156,7 +156,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn messages_are_the_same_however_the_stream_is_cut(
+        fn streams_are_read_alike_in_any_pieces(
             texts in vec(".{0,40}", 0..5),
             garbage in vec(prop_oneof![3 => Just(0), 1 => any::<u8>()], 0..20),
             piece in 1..30_usize,
