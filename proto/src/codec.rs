@@ -1,6 +1,6 @@
-//! The buffers of a gRPC stream. There is one for each agent, it says little, and a master keeps
-//! it open for as long as the agent lives: buffers begin small and grow with what is said. Must
-//! not know any message. Next: `convert.rs`.
+//! The buffers of a gRPC stream. Most say little and stay open for long, and an emulator holds
+//! tens of thousands: buffers begin small and grow with what is said. Must not know any message.
+//! Next: `convert.rs`.
 
 use std::marker::PhantomData;
 
