@@ -2,7 +2,6 @@
 //! pen names the fields in the order of their numbers; then the bytes are those of prost and of
 //! `json.rs`. Must not know any message. Next: `convert/shown.rs`.
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use prost::Name;
@@ -47,17 +46,6 @@ pub(crate) trait Pen: AsMut<Vec<u8>> + Sized {
         if let Some(text) = text {
             self.text(field, text);
         }
-    }
-
-    /// Fields that several messages have in common: the first one writes them, the others copy.
-    #[inline(always)]
-    fn common(&mut self, written: &OnceCell<Vec<u8>>, write: impl FnOnce(&mut Self)) {
-        if let Some(written) = written.get() {
-            return self.as_mut().extend_from_slice(written);
-        }
-        let begin = self.as_mut().len();
-        write(self);
-        written.get_or_init(|| self.as_mut()[begin..].to_vec());
     }
 }
 

@@ -12,6 +12,7 @@ use proto::json::encode_response;
 use proto::mesos::v1::master::response::{GetAgents, GetState, GetTasks};
 use proto::mesos::v1::master::{Event, Response as Message, response::Type};
 
+use super::ahead;
 use super::answers::{agents, frameworks};
 use super::document::{Document, Joined};
 use super::lists::Tasks;
@@ -172,7 +173,7 @@ impl<'a> Dump<'a> {
         let (source, view) = (self.source, &self.source.view);
         self.in_json(r#"{"agents":["#);
         let (joined, listed) = self.form(within, number::AGENTS);
-        let all = || view.state.shared_agents().filter(|agent| agent.is_counted());
+        let all = || ahead::records(view.state.shared_agents()).filter(|agent| agent.is_counted());
         self.document.agents((source, all()), joined, move |picture, agent, out| {
             agents::agent(picture, agent).append(listed, out);
         });

@@ -3,17 +3,18 @@
 
 use std::sync::Arc;
 
-use proto::convert::shown::ShownTask;
+use proto::convert::shown::ShownTasks;
 use resources::id::TaskId;
 use resources::trie::Trie;
 
+use super::ahead;
 use super::answers::tasks::shown;
 use super::document::{Document, Joined};
 use super::picture::{Picture, Reach, Source};
 use crate::state::{Agent, Framework, Task};
 
-/// Most elements that are printed together: a processor keeps so many at hand.
-const PART_ELEMENTS: usize = 64;
+/// Most agents that are printed together.
+const PART_AGENTS: usize = 256;
 /// Most tasks of a run.
 const RUN_TASKS: usize = 256;
 /// An agent is about as much work as so many tasks.
@@ -126,14 +127,12 @@ impl Document {
         &mut self,
         list: TaskList,
         joined: Joined,
-        print: impl Fn(&[ShownTask<'_>], &mut Vec<u8>) + Copy + Send + 'static,
+        print: impl Fn(ShownTasks<'_, '_>, &mut Vec<u8>) + Copy + Send + 'static,
     ) {
         for (place, run) in list.0.into_iter().enumerate() {
             self.part(run.len(), move |out| {
-                for (nth, some) in run.tasks().chunks(PART_ELEMENTS).enumerate() {
-                    joined.before(place + nth, out);
-                    print(&some.iter().map(|task| shown(task)).collect::<Vec<_>>(), out);
-                }
+                joined.before(place, out);
+                print(&mut ahead::tasks(run.tasks()).map(|task| shown(task)), out);
             });
         }
     }
@@ -145,14 +144,15 @@ impl Document {
         joined: Joined,
         print: impl for<'p> Fn(&Picture<'p>, &'p Agent, &mut Vec<u8>) + Copy + Send + 'static,
     ) {
-        let mut rest = agents.cloned().enumerate().peekable();
-        while rest.peek().is_some() {
-            let some: Vec<_> = rest.by_ref().take(PART_ELEMENTS).collect();
+        let all: Vec<_> = agents.cloned().collect();
+        let mut rest = all.into_iter();
+        for begin in (0..rest.len()).step_by(PART_AGENTS) {
+            let some: Vec<_> = rest.by_ref().take(PART_AGENTS).collect();
             let source = Arc::clone(source);
             self.part(AGENT_WEIGHT * some.len(), move |out| {
                 let picture = source.picture();
-                for (place, agent) in &some {
-                    joined.before(*place, out);
+                for (place, agent) in (begin..).zip(ahead::agents(&some)) {
+                    joined.before(place, out);
                     print(&picture, agent, out);
                 }
             });

@@ -6,14 +6,15 @@
 //! (SUBSCRIBE) with `records.rs`, `explain.rs`, `legacy.rs`, `teardown.rs`, `administer.rs`,
 //! `safeguard.rs`, `leases.rs`, `purges.rs`, `rules.rs`, `quota.rs`, `weights.rs`,
 //! `maintenance.rs`, `transaction.rs`, `scheduler/mod.rs`, `process.rs` (this process),
-//! `document.rs` (large answers), `lists.rs`, `dump.rs`, `read.rs` with `shapes.rs`, `roles.rs` and
-//! `about.rs`, `extension.rs`, `selection.rs`, `glance.rs`, `inventory.rs`, `acls.rs`,
-//! `refusals.rs`, `audit.rs`, `servers.rs` (the masters), `snapshot.rs`, `staleness.rs`,
+//! `document.rs` (large answers), `ahead.rs`, `lists.rs`, `dump.rs`, `read.rs` with `shapes.rs`,
+//! `roles.rs` and `about.rs`, `extension.rs`, `selection.rs`, `glance.rs`, `inventory.rs`,
+//! `acls.rs`, `refusals.rs`, `audit.rs`, `servers.rs` (the masters), `snapshot.rs`, `staleness.rs`,
 //! `mutating.rs`, `service.rs` (which thread answers), `line.rs` and `server.rs` (sockets).
 
 mod about;
 mod acls;
 mod administer;
+mod ahead;
 mod answers;
 mod audit;
 mod bulk;

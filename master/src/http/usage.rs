@@ -9,7 +9,7 @@ use resources::resource::Resource;
 use resources::role::Role;
 use resources::task::ExecutorName;
 
-use super::shapes;
+use super::{ahead, shapes};
 use crate::state::State;
 use crate::state::agents::Agent;
 use crate::state::frameworks::Framework;
@@ -41,7 +41,7 @@ impl<'a> Usage<'a> {
     /// What is used by this state.
     pub(crate) fn of(state: &'a State) -> Self {
         let mut usage = Self::default();
-        for agent in state.counted_agents() {
+        for agent in ahead::records(state.shared_agents()).filter(|agent| agent.is_counted()) {
             for ((framework_id, role), resources) in &agent.used_by {
                 let part = Part { role, resources };
                 usage.by_framework.entry(framework_id).or_default().push(part);

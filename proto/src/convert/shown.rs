@@ -15,7 +15,7 @@ use resources::time::Timestamp;
 pub use self::agent::{ShownAgent, ShownAgentInfo};
 pub use self::given::GivenTask;
 pub use self::summary::{Amount, Summary};
-pub use self::task::ShownTask;
+pub use self::task::{ShownTask, ShownTasks};
 use super::status::time_info;
 use crate::fields::put_sized;
 use crate::pen::{Field, Json, Pen, Wire};
@@ -49,10 +49,10 @@ trait Shown: Sized {
 }
 
 impl Listed<'_> {
-    fn append(self, elements: &[impl Shown], out: &mut Vec<u8>) {
+    fn append(self, elements: impl ExactSizeIterator<Item: Shown>, out: &mut Vec<u8>) {
         match self {
             Self::Json => Json::append(out, |pen| {
-                elements.iter().for_each(|element| pen.object(|pen| element.write(pen)));
+                elements.for_each(|element| pen.object(|pen| element.write(pen)));
             }),
             Self::Wire { within, list } => Wire::append(out, |pen| {
                 pen.within(within, USUAL_BYTES * elements.len(), |pen| {

@@ -46,8 +46,9 @@ fn assert_shown_as(expected: &v1::Task, info: &[u8], resources: &[Resource]) {
     };
     assert_eq!(shown.message(), *expected);
     let (mut written, mut printed) = (Vec::new(), Vec::new());
-    ShownTask::append_all(&[shown; 2], Listed::Wire { within: &[], list: 2 }, &mut written);
-    ShownTask::append_all(&[shown; 2], Listed::Json, &mut printed);
+    let twice = || [shown; 2].into_iter();
+    ShownTask::append_all(&mut twice(), Listed::Wire { within: &[], list: 2 }, &mut written);
+    ShownTask::append_all(&mut twice(), Listed::Json, &mut printed);
     let list =
         v1::master::response::GetTasks { tasks: vec![expected.clone(); 2], ..Default::default() };
     assert_eq!(written, list.encode_to_vec());

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::put;
+use crate::http::ahead;
 use crate::http::document::{Document, Joined};
 use crate::http::picture::{Picture, Source};
 use crate::http::shapes::{Detail, RecoveredSlave, Slave};
@@ -14,7 +15,7 @@ use crate::state::Agent;
 pub(super) fn lists(source: &Arc<Source>, slave_id: Option<&str>, detail: Detail) -> Document {
     let (mut document, picture) = (Document::default(), source.picture());
     let is_wanted = |agent: &&Arc<Agent>| slave_id.is_none_or(|id| agent.id.as_str() == id);
-    let wanted = || picture.view.state.shared_agents().filter(is_wanted);
+    let wanted = || ahead::records(picture.view.state.shared_agents()).filter(is_wanted);
     let counted = || wanted().filter(|agent| agent.is_counted());
     let away = counted().filter(|agent| !picture.view.has_returned(&agent.id));
     let slave = move |picture: &Picture<'_>, agent: &Agent, out: &mut Vec<u8>| {

@@ -8,13 +8,13 @@ use axum::response::Response;
 use serde::Serialize;
 
 use super::{document, frameworks, open_object, slaves};
-use crate::http::App;
 use crate::http::about::{self, Version};
 use crate::http::error::Failure;
 use crate::http::incoming::Incoming;
 use crate::http::picture::{Picture, Source};
 use crate::http::redirect::Standing as Leading;
 use crate::http::shapes::{self, Detail};
+use crate::http::{App, ahead};
 use crate::leader::View;
 use crate::metrics;
 
@@ -86,8 +86,12 @@ pub(in crate::http) fn state(
 
 fn head<'a>(app: &'a App, picture: &Picture<'a>) -> Head<'a> {
     let view = picture.view;
-    let counted = view.state.counted_agents().count();
-    let active = view.state.counted_agents().filter(|agent| picture.is_active(agent)).count();
+    let (mut counted, mut active, mut unreachable) = (0, 0, 0);
+    for agent in ahead::records(view.state.shared_agents()) {
+        counted += usize::from(agent.is_counted());
+        active += usize::from(agent.is_counted() && picture.is_active(agent));
+        unreachable += usize::from(agent.presence.unreachable_since().is_some());
+    }
     let leader_info = LeaderInfo::of(app, view);
     Head {
         version: about::version(),
@@ -102,7 +106,7 @@ fn head<'a>(app: &'a App, picture: &Picture<'a>) -> Head<'a> {
         capabilities: about::MASTER_CAPABILITIES,
         activated_slaves: metrics::number(active),
         deactivated_slaves: metrics::number(counted - active),
-        unreachable_slaves: metrics::number(view.state.unreachable_agents().count()),
+        unreachable_slaves: metrics::number(unreachable),
         flags: picture.viewer.sees_flags().then_some(&app.config.flags),
     }
 }

@@ -24,7 +24,7 @@ pub(in crate::http) fn tasks(
     let page = Page::of(incoming.query()?);
     let tasks = page.of_these(all(picture));
     let mut printed = br#"{"tasks":["#.to_vec();
-    append_tasks(&tasks.into_iter().map(shown).collect::<Vec<_>>(), &mut printed);
+    append_tasks(&mut tasks.into_iter().map(shown), &mut printed);
     document(incoming, |document| {
         document.text(printed);
         document.text("]}");

@@ -1,5 +1,7 @@
 //! An agent of GET_AGENTS, and its `mesos.v1.AgentInfo`. Next: `summary.rs`.
 
+use std::iter;
+
 use resources::collection::Resources;
 use resources::form::Format;
 use resources::id::AgentId;
@@ -63,7 +65,7 @@ impl ShownAgentInfo<'_> {
 
     /// Appends it as an element of a list.
     pub fn append(self, listed: Listed<'_>, out: &mut Vec<u8>) {
-        listed.append(&[self], out);
+        listed.append(iter::once(self), out);
     }
 }
 
@@ -76,7 +78,7 @@ impl ShownAgent<'_> {
 
     /// Appends it as an element of a list.
     pub fn append(self, listed: Listed<'_>, out: &mut Vec<u8>) {
-        listed.append(&[self], out);
+        listed.append(iter::once(self), out);
     }
 }
 

@@ -1,6 +1,7 @@
 //! `mesos.v1.Task`. Next: `given.rs`.
 
-use std::cell::OnceCell;
+use std::cell::RefCell;
+use std::ptr;
 
 use resources::form::Format;
 use resources::id::{AgentId, ExecutorId, FrameworkId, TaskId};
@@ -39,64 +40,63 @@ pub struct ShownTask<'a> {
     pub info: &'a [u8],
 }
 
+/// Tasks that are written one after the other.
+pub type ShownTasks<'i, 'a> = &'i mut dyn ExactSizeIterator<Item = ShownTask<'a>>;
+
 impl ShownTask<'_> {
     /// The message, for who needs few of them.
     #[must_use]
     pub fn message(&self) -> v1::Task {
-        Sibling(self, &OnceCell::new()).build()
+        Sibling(*self, &RefCell::default()).build()
     }
 
-    /// Appends these. A few dozen at a time go fastest.
-    pub fn append_all(tasks: &[Self], listed: Listed<'_>, out: &mut Vec<u8>) {
-        Self::fetch(tasks);
-        let families: Vec<_> = Self::families(tasks).map(|all| (all, OnceCell::new())).collect();
-        let mut siblings = Vec::with_capacity(tasks.len());
-        for (family, resources) in &families {
-            siblings.extend(family.iter().map(|task| Sibling(task, resources)));
-        }
-        listed.append(&siblings, out);
-    }
-
-    /// Neighbours that share one list of resources, as the instances of a service do.
-    pub(super) fn families(tasks: &[Self]) -> impl Iterator<Item = &[Self]> {
-        tasks.chunk_by(|one, next| {
-            std::ptr::eq(one.resources, next.resources) && one.role == next.role
-        })
-    }
-
-    /// Brings them into the processor's cache. The parts of a task lie far apart; who writes them
-    /// waits for each in its turn, while in a loop as short as these many are on their way at once.
-    pub(super) fn fetch(tasks: &[Self]) {
-        let ends = |bytes: &[u8]| bytes.first().unwrap_or(&0) ^ bytes.last().unwrap_or(&0);
-        for task in tasks {
-            let texts = [task.name, task.task_id.as_str(), task.agent_id.as_str()];
-            std::hint::black_box((texts.map(str::as_bytes).map(ends), ends(task.info)));
-        }
-        for status in tasks.iter().filter_map(|task| task.status) {
-            let ids = (status.task_id.as_str().len(), status.agent_id.is_some());
-            let rest = (status.message.is_some(), status.state, status.at, status.uuid);
-            std::hint::black_box((ids, rest, status.executor_id.is_some()));
-        }
-        for resource in Self::families(tasks).flat_map(|family| family[0].resources) {
-            let rest = (resource.reservations.len(), resource.shared, resource.disk.is_some());
-            std::hint::black_box((resource.name.len(), resource.value.kind(), rest));
-        }
+    /// Appends these.
+    pub fn append_all(tasks: ShownTasks<'_, '_>, listed: Listed<'_>, out: &mut Vec<u8>) {
+        let family = RefCell::default();
+        listed.append(tasks.map(|task| Sibling(task, &family)), out);
     }
 }
 
-/// A task, and how the resources of its family were written.
-struct Sibling<'a>(&'a ShownTask<'a>, &'a OnceCell<Vec<u8>>);
+/// Neighbours that share one list of resources, as the instances of a service do: the first one
+/// writes it, the others copy.
+#[derive(Default)]
+pub(super) struct Family<'a> {
+    of: Option<(&'a [Resource], &'a Role)>,
+    written: Vec<u8>,
+}
 
-impl Shown for Sibling<'_> {
+impl<'a> Family<'a> {
+    /// Appends the resources of the next task as `write` would.
+    #[inline(always)]
+    pub(super) fn resources<P: Pen>(
+        &mut self,
+        task: &ShownTask<'a>,
+        pen: &mut P,
+        write: impl FnOnce(&mut P),
+    ) {
+        if self.of.is_some_and(|(list, role)| ptr::eq(list, task.resources) && role == task.role) {
+            return pen.as_mut().extend_from_slice(&self.written);
+        }
+        let begin = pen.as_mut().len();
+        write(pen);
+        self.of = Some((task.resources, task.role));
+        pen.as_mut()[begin..].clone_into(&mut self.written);
+    }
+}
+
+/// A task, and the family of the one before it.
+struct Sibling<'f, 'a>(ShownTask<'a>, &'f RefCell<Family<'a>>);
+
+impl Shown for Sibling<'_, '_> {
     fn write(&self, pen: &mut impl Pen) {
-        let Self(task, resources) = self;
+        let Self(task, family) = self;
         pen.text((1, "name"), task.name);
         pen.id((2, "task_id"), Some(task.task_id.as_str()));
         pen.id((3, "framework_id"), Some(task.framework_id.as_str()));
         pen.id((4, "executor_id"), task.executor_id.map(ExecutorId::as_str));
         pen.id((5, "agent_id"), Some(task.agent_id.as_str()));
         pen.enumerator((6, "state"), state(task.state));
-        pen.common(resources, |pen| {
+        family.borrow_mut().resources(task, pen, |pen| {
             pen.list((7, "resources"), task.resources, |resource, pen| {
                 resource::write(resource, Some(task.role), Format::Post, pen);
             });

@@ -1,24 +1,21 @@
 //! A task as `/tasks` and `/state` show it (spec §6.2). Next: `../quota.rs`.
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use resources::task::TaskStatus;
 
 use super::given::{GivenStatus, GivenTask};
-use super::{Amount, ShownTask, Summary};
+use super::task::Family;
+use super::{Amount, ShownTask, ShownTasks, Summary};
 use crate::convert::status::seconds;
 use crate::mesos::v1;
 use crate::pen::{Field, Json, Pen as _};
 
-/// Appends tasks as JSON, with commas between them. A few dozen at a time go fastest.
-pub fn append_tasks(tasks: &[ShownTask<'_>], out: &mut Vec<u8>) {
-    ShownTask::fetch(tasks);
+/// Appends tasks as JSON, with commas between them.
+pub fn append_tasks(tasks: ShownTasks<'_, '_>, out: &mut Vec<u8>) {
+    let mut family = Family::default();
     Json::append(out, |pen| {
-        for family in ShownTask::families(tasks) {
-            let resources = OnceCell::new();
-            family.iter().for_each(|task| pen.object(|pen| write_task(task, &resources, pen)));
-        }
+        tasks.for_each(|task| pen.object(|pen| write_task(&task, &mut family, pen)));
     });
 }
 
@@ -27,7 +24,7 @@ const fn key(name: &'static str) -> Field {
     (0, name)
 }
 
-fn write_task(task: &ShownTask<'_>, resources: &OnceCell<Vec<u8>>, pen: &mut Json) {
+fn write_task<'a>(task: &ShownTask<'a>, family: &mut Family<'a>, pen: &mut Json) {
     let given = GivenTask::of(task.info);
     pen.text(key("id"), task.task_id.as_str());
     pen.text(key("name"), task.name);
@@ -35,7 +32,7 @@ fn write_task(task: &ShownTask<'_>, resources: &OnceCell<Vec<u8>>, pen: &mut Jso
     pen.text(key("executor_id"), task.executor_id.map_or("", |id| id.as_str()));
     pen.text(key("slave_id"), task.agent_id.as_str());
     pen.text(key("state"), task.state.as_str());
-    pen.common(resources, |pen| pen.value(key("resources"), &Summary::of(task.resources)));
+    family.resources(task, pen, |pen| pen.value(key("resources"), &Summary::of(task.resources)));
     if let Some(limits) = given.limits() {
         let limits = limits.iter().map(|(name, most)| (name, limit(most)));
         pen.value(key("limits"), &limits.collect::<BTreeMap<_, _>>());
