@@ -192,14 +192,16 @@ impl Json {
         self.close(b'}');
     }
 
-    /// A key and how its value begins. Both are constants, and so become one.
+    /// A key and how its value begins. They are put together where they will stand: a processor
+    /// stalls when it reads as a whole what it has just written in parts.
     #[inline(always)]
     fn key(&mut self, (_, name): Field, opening: &[u8]) {
-        let (mut key, colon) = ([b'"'; KEY_BYTES_MAX], name.len() + 2);
+        let (begin, colon) = (self.0.len(), name.len() + 2);
+        self.0.extend_from_slice(&[b'"'; KEY_BYTES_MAX][..=colon + opening.len()]);
+        let key = &mut self.0[begin..];
         key[1..=name.len()].copy_from_slice(name.as_bytes());
         key[colon] = b':';
         key[colon + 1..][..opening.len()].copy_from_slice(opening);
-        self.0.extend_from_slice(&key[..=colon + opening.len()]);
     }
 
     #[inline(always)]
@@ -219,7 +221,9 @@ impl Json {
 impl Pen for Json {
     #[inline(always)]
     fn text(&mut self, field: Field, text: &str) {
-        self.member(field, |out| scalar::text(text.as_bytes(), out));
+        self.key(field, b"\"");
+        scalar::letters(text.as_bytes(), &mut self.0);
+        self.0.extend_from_slice(b"\",");
     }
     #[inline(always)]
     fn bytes(&mut self, field: Field, bytes: &[u8]) {
@@ -252,9 +256,9 @@ impl Pen for Json {
     #[inline(always)]
     fn id(&mut self, field: Field, id: Option<&str>) {
         if let Some(id) = id {
-            self.key(field, br#"{"value":"#);
-            scalar::text(id.as_bytes(), &mut self.0);
-            self.0.extend_from_slice(b"},");
+            self.key(field, br#"{"value":""#);
+            scalar::letters(id.as_bytes(), &mut self.0);
+            self.0.extend_from_slice(b"\"},");
         }
     }
     #[inline(always)]

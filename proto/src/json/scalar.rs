@@ -17,6 +17,13 @@ pub(crate) fn double(number: f64, out: &mut Vec<u8>) {
 
 /// In pure ASCII: clients exist that count characters where a record's length counts bytes.
 pub(crate) fn text(text: &[u8], out: &mut Vec<u8>) {
+    out.push(b'"');
+    letters(text, out);
+    out.push(b'"');
+}
+
+/// The same without its quotes.
+pub(crate) fn letters(text: &[u8], out: &mut Vec<u8>) {
     // Without an early end, so that sixteen bytes are looked at at once.
     let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\');
     let are_plain = |bytes: &[u8]| bytes.iter().fold(true, |so_far, byte| so_far & is_plain(*byte));
@@ -27,7 +34,7 @@ pub(crate) fn text(text: &[u8], out: &mut Vec<u8>) {
         None => are_plain(text),
     };
     match is_all_plain {
-        true => quoted(text, out),
+        true => out.extend_from_slice(text),
         false => escaped(std::str::from_utf8(text).expect("a text is UTF-8"), out),
     }
 }
@@ -41,7 +48,8 @@ pub(crate) fn quoted(harmless: &[u8], out: &mut Vec<u8>) {
 
 #[cold]
 fn escaped(text: &str, out: &mut Vec<u8>) {
-    for character in serde_json::Value::from(text).to_string().chars() {
+    let quoted = serde_json::Value::from(text).to_string();
+    for character in quoted[1..quoted.len() - 1].chars() {
         if let Ok(byte) = u8::try_from(character)
             && byte.is_ascii()
         {
