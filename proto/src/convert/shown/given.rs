@@ -10,7 +10,7 @@ use resources::task::TaskStatus;
 use crate::fields::Contents;
 use crate::mesos::v1;
 
-/// A message in wire form.
+/// A message in wire form, from the first field on that may be shown.
 #[derive(Debug)]
 struct Stored<'a> {
     bytes: &'a [u8],
@@ -20,8 +20,13 @@ struct Stored<'a> {
 }
 
 impl<'a> Stored<'a> {
+    /// Nobody asks for a number below `lowest`.
     #[inline(always)]
-    fn of(bytes: &'a [u8]) -> Self {
+    fn of(mut bytes: &'a [u8], lowest: u32) -> Self {
+        let mut rest = Contents(bytes);
+        while rest.next().is_some_and(|(number, _)| number < lowest) {
+            bytes = rest.0;
+        }
         let bits = Contents(bytes).map(|(number, _)| 1_u32.unbounded_shl(number));
         Self { bytes, numbers: bits.fold(0, |all, bit| all | bit) }
     }
@@ -59,22 +64,23 @@ struct Limits {
 }
 
 impl<'a> GivenTask<'a> {
+    const EXECUTOR: u32 = 5;
+
     /// Of a stored message.
     #[inline(always)]
     #[must_use]
     pub fn of(stored: &'a [u8]) -> Self {
-        Self(Stored::of(stored))
+        Self(Stored::of(stored, Self::EXECUTOR))
     }
 
     /// Whom it says that it runs as; as its framework's user when nobody.
     #[must_use]
     pub fn user(&self) -> Option<&'a str> {
-        const EXECUTOR: u32 = 5;
         /// Of a task and of an executor alike.
         const COMMAND: u32 = 7;
         const USER: u32 = 5;
         let user = |command: Option<&'a [u8]>| Contents(command?).at(USER);
-        let of_executor = || user(Contents(self.0.content(EXECUTOR)?).at(COMMAND));
+        let of_executor = || user(Contents(self.0.content(Self::EXECUTOR)?).at(COMMAND));
         let user = user(self.0.content(COMMAND)).or_else(of_executor);
         str::from_utf8(user?).ok()
     }
@@ -110,15 +116,17 @@ impl<'a> GivenTask<'a> {
 pub(super) struct GivenStatus<'a>(Stored<'a>);
 
 impl<'a> GivenStatus<'a> {
+    const LABELS: u32 = 12;
+
     /// Of a status on record.
     #[inline(always)]
     pub(super) fn of(status: &'a TaskStatus) -> Self {
-        Self(Stored::of(status.wire.as_bytes()))
+        Self(Stored::of(status.wire.as_bytes(), Self::LABELS))
     }
 
     #[inline(always)]
     pub(super) fn labels(&self) -> Option<v1::Labels> {
-        self.0.message(12)
+        self.0.message(Self::LABELS)
     }
     #[inline(always)]
     pub(super) fn container_status(&self) -> Option<v1::ContainerStatus> {
