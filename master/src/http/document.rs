@@ -1,9 +1,11 @@
 //! An answer that may be large: it is made in pieces, several of them at a time, while others are
 //! on their way, and never stands in memory as a whole. A reader that is slow holds nobody up and
 //! keeps nothing but the image of the state that it reads. Must not know what it says. Next:
-//! `lists.rs`.
+//! `document/press.rs`.
 
-use std::convert::{Infallible, identity};
+mod press;
+
+use std::convert::identity;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
@@ -12,18 +14,15 @@ use futures::future::{self, Either};
 use futures::stream::{self, StreamExt as _};
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
-use parking_lot::Mutex;
 use tokio::task::JoinError;
+
+use self::press::Press;
 
 /// Elements from which on a piece is full.
 const PIECE_ELEMENTS: usize = 1_024;
-/// Room for most pieces. One that grew to it would leave a block of each size with its thread.
-const PIECE_BYTES: usize = 1 << 20;
-/// Pieces that are made at a time: as many as there are processors on a small machine.
-const PIECES_AT_ONCE: usize = 4;
-/// Bytes that stay empty before a piece. The library copies it behind the few bytes of a chunk's
-/// head, and AMD's Zen copies at a tenth of its speed to a little further on in another page.
-const LEAD_BYTES: usize = 256;
+/// Pieces that are made ahead of the one that is sent: work for the time in which the threads of
+/// the connection and of its reader wait for a processor.
+const PIECES_AHEAD: usize = 8;
 
 /// Appends something.
 type Part = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
@@ -135,9 +134,10 @@ impl Document {
             false => {
                 let begun: Vec<_> = self.sections().map(Section::begin).collect();
                 let pieces = stream::iter(begun).then(identity).flat_map(stream::iter);
-                let pieces = pieces.zip(stream::repeat(Spare::default()));
-                let pieces = pieces.map(|(parts, spare)| elsewhere(|| make(parts, spare)));
-                Body::from_stream(pieces.buffered(PIECES_AT_ONCE).map(Ok::<_, Infallible>))
+                let press = Arc::new(Press::default());
+                Body::from_stream(
+                    pieces.map(move |piece| press.order(piece)).buffered(PIECES_AHEAD),
+                )
             }
         };
         let mut response = Response::new(body);
@@ -164,31 +164,6 @@ impl Document {
     }
 }
 
-/// The room of pieces that were sent, for those that follow.
-type Spare = Arc<Mutex<Vec<Vec<u8>>>>;
-
-/// A piece on its way.
-struct Made(Vec<u8>, Spare);
-
-impl AsRef<[u8]> for Made {
-    fn as_ref(&self) -> &[u8] {
-        &self.0[LEAD_BYTES..]
-    }
-}
-
-impl Drop for Made {
-    fn drop(&mut self) {
-        self.1.lock().push(std::mem::take(&mut self.0));
-    }
-}
-
-fn make(parts: Piece, spare: Spare) -> Bytes {
-    let mut piece = spare.lock().pop().unwrap_or_else(|| Vec::with_capacity(PIECE_BYTES));
-    piece.resize(LEAD_BYTES, 0);
-    parts.into_iter().for_each(|part| part(&mut piece));
-    Bytes::from_owner(Made(piece, spare))
-}
-
 /// Begins to make something on a thread that may be busy for a while.
 fn elsewhere<T: Send + 'static>(
     make: impl FnOnce() -> T + Send + 'static,
@@ -206,7 +181,10 @@ fn elsewhere<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use http_body_util::BodyExt as _;
+    use tokio::runtime::Builder;
 
     use super::*;
 
@@ -231,6 +209,27 @@ mod tests {
         document.text(".");
         let sent = document.respond(HeaderValue::from_static("x/y")).into_body().collect().await;
         assert_eq!(sent.unwrap().to_bytes(), "[0,1][0].");
+    }
+
+    #[test]
+    fn a_reader_that_rests_holds_no_thread_and_few_pieces() {
+        let runtime = Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let (mut document, made) = (Document::default(), Arc::new(AtomicUsize::new(0)));
+        for _ in 0..3 * PIECES_AHEAD {
+            let made = Arc::clone(&made);
+            document.part(PIECE_ELEMENTS, move |out| {
+                made.fetch_add(1, Ordering::SeqCst);
+                out.push(b'.');
+            });
+        }
+        runtime.block_on(async {
+            let mut body = document.respond(HeaderValue::from_static("x/y")).into_body();
+            body.frame().await.unwrap().unwrap();
+            // The only thread is free for this once all that was ordered is made.
+            let made = elsewhere(move || made.load(Ordering::SeqCst)).await;
+            assert_eq!(made, PIECES_AHEAD);
+            assert_eq!(body.collect().await.unwrap().to_bytes().len(), 3 * PIECES_AHEAD - 1);
+        });
     }
 
     #[tokio::test(flavor = "multi_thread")]
