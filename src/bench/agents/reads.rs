@@ -42,7 +42,11 @@ impl Bench {
             let (mut times, mut size, mut more) = (Vec::new(), 0, 0);
             for _ in 0..READS {
                 let begin = Instant::now();
-                let read = self.client.drain((address, path), call, accept).await;
+                // Beside its connection: this thread would be woken for each part that comes.
+                let (client, address, call) = (self.client.clone(), address.clone(), call.cloned());
+                let read =
+                    async move { client.drain((&address, path), call.as_ref(), accept).await };
+                let read = tokio::spawn(read).await.map_err(|error| error.to_string())?;
                 size = read.map_err(|error| format!("{name}: {error}"))? >> 20;
                 times.push(begin.elapsed());
                 more = more.max(self.resident(leader)?.saturating_sub(before));
