@@ -1,6 +1,7 @@
 //! The agent's HTTP server: paths, prefixes, methods. What the answers hold is in
 //! `http/state.rs`, `http/api.rs`, `http/executor.rs`, `http/containers.rs` and `http/files.rs`,
-//! and for whom in `http/access.rs`. Answers 503 until the agent has recovered; holds no decision.
+//! for whom in `http/access.rs`, and its connections in `http/listener.rs`. Answers 503 until the
+//! agent has recovered; holds no decision.
 
 mod about;
 mod access;
@@ -9,39 +10,32 @@ mod containers;
 mod executor;
 mod files;
 mod frameworks;
+mod listener;
 mod process;
 mod shapes;
 mod state;
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use edge::auth::Viewer;
 use edge::files::Endpoint;
 use edge::form;
+use edge::patience::{BODY_IS_LATE, BODY_TIME_MAX};
 use edge::verbosity::{Raise, Verbosity};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto;
-use hyper_util::server::graceful::GracefulShutdown;
 use serde_json::{Value, json};
-use tls::{Stream, Tls};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{Duration, timeout};
-use tower::ServiceExt as _;
-use tower::service_fn;
-use tracing::{debug, warn};
 
 use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{Method, StatusCode};
 
 pub(crate) use self::api::agent_info;
+pub(crate) use self::listener::serve;
 use crate::config::Access;
 use crate::driver::{Handle, State, View};
 use crate::metrics;
@@ -49,8 +43,6 @@ use crate::progress::Progress;
 
 /// Largest body of a request.
 const BODY_BYTES_MAX: usize = 8 << 20;
-/// Time for open requests after the order to stop.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Both spellings of the name of the agent's process in Mesos.
 const PREFIXES: [&str; 2] = ["/slave(1)", "/slave%281%29"];
 
@@ -84,62 +76,6 @@ impl Server {
     }
 }
 
-/// Serves until `stop` turns true, then lets open requests end for a moment. With TLS where there
-/// is any.
-pub(crate) async fn serve(
-    listener: TcpListener,
-    tls: Option<Tls>,
-    server: Arc<Server>,
-    mut stop: watch::Receiver<bool>,
-) {
-    let graceful = GracefulShutdown::new();
-    let mut connections = JoinSet::new();
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            Some(_) = connections.join_next() => continue,
-            _ = stop.wait_for(|is_stopped| *is_stopped) => break,
-        };
-        let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                continue;
-            }
-        };
-        if let Err(error) = stream.set_nodelay(true) {
-            debug!(%error, "connection without TCP_NODELAY");
-        }
-        let server = server.clone();
-        let service = service_fn(move |request: axum::http::Request<hyper::body::Incoming>| {
-            let server = server.clone();
-            async move { Ok::<_, Infallible>(answer(&server, request.map(Body::new)).await) }
-        });
-        let service = hyper_util::service::TowerToHyperService::new(service.boxed_clone());
-        let (watcher, tls) = (graceful.watcher(), tls.clone());
-        connections.spawn(async move {
-            let stream = match tls {
-                None => Stream::from(stream),
-                Some(tls) => match tls.accept(stream, peer).await {
-                    Some(stream) => stream,
-                    None => return,
-                },
-            };
-            let builder = auto::Builder::new(TokioExecutor::new());
-            let connection = builder.serve_connection(TokioIo::new(stream), service).into_owned();
-            if let Err(error) = watcher.watch(connection).await {
-                debug!(%error, "connection ended");
-            }
-        });
-    }
-    drop(listener);
-    if timeout(DRAIN_TIMEOUT, graceful.shutdown()).await.is_err() {
-        debug!("connections were still open");
-    }
-    connections.shutdown().await;
-}
-
 async fn answer(server: &Server, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let path = route(parts.uri.path());
@@ -151,9 +87,10 @@ async fn answer(server: &Server, request: Request) -> Response {
     if !access::may_read(path, &viewer) {
         return access::forbidden("This is");
     }
-    let body = match axum::body::to_bytes(body, BODY_BYTES_MAX).await {
-        Ok(body) => body,
-        Err(_) => return plain(StatusCode::PAYLOAD_TOO_LARGE, "body is larger than 8 MiB"),
+    let body = match timeout(BODY_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
+        Ok(Ok(body)) => body,
+        Ok(Err(_)) => return plain(StatusCode::PAYLOAD_TOO_LARGE, "body is larger than 8 MiB"),
+        Err(_) => return api::bad(BODY_IS_LATE),
     };
     let response = match path {
         "/health" => match is_ready(server) {
@@ -338,6 +275,8 @@ async fn jsonp(query: Option<&str>, response: Response) -> Response {
 /// The server without sockets, for the tests of the agent as a whole.
 #[cfg(test)]
 pub(crate) mod testing {
+    use axum::body::Body;
+
     use super::*;
 
     fn server(driver: &Handle) -> Server {

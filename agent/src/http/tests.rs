@@ -2,6 +2,7 @@
 
 mod access;
 
+use axum::body::Body;
 use axum::http::Request;
 use axum::http::header::ACCEPT;
 use tokio::sync::watch;
@@ -35,7 +36,7 @@ fn routing() {
     }
 }
 
-fn server(driver: Option<Handle>) -> Server {
+pub(super) fn server(driver: Option<Handle>) -> Server {
     let (_sender, driver) = watch::channel(driver);
     Server {
         driver,

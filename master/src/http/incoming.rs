@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use edge::form::{self, InvalidForm};
+use edge::patience::{BODY_IS_LATE, BODY_TIME_MAX};
 use http::header::{CONTENT_LENGTH, EXPECT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method};
@@ -26,8 +27,6 @@ use crate::state::command::SourceAddr;
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
 /// How much of an unwanted body is thrown away before the connection is given up.
 const DISCARD_BYTES_MAX: usize = 64 << 20;
-/// How long a client may take to send its body.
-const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long an unwanted body may take.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -57,7 +56,8 @@ enum Content {
     /// lets a request be borrowed while its answer is waited for.
     Unread(Mutex<Body>),
     Read(Bytes),
-    Refused,
+    /// It was given up before its end.
+    Late,
 }
 
 impl Incoming {
@@ -91,13 +91,13 @@ impl Incoming {
 
     /// The whole body.
     pub(crate) async fn bytes(&mut self) -> Result<Bytes, Failure> {
-        let mut body = match std::mem::replace(&mut self.body, Content::Refused) {
+        let mut body = match std::mem::replace(&mut self.body, Content::Late) {
             Content::Unread(body) => body.into_inner(),
             Content::Read(bytes) => {
                 self.body = Content::Read(bytes.clone());
                 return Ok(bytes);
             }
-            Content::Refused => return Err(too_large()),
+            Content::Late => return Err(Failure::bad_request(BODY_IS_LATE)),
         };
         if self.announced_bytes().is_some_and(|bytes| bytes > BODY_BYTES_MAX) {
             self.body = Content::Unread(Mutex::new(body));
@@ -113,7 +113,7 @@ impl Incoming {
                 self.body = Content::Unread(Mutex::new(body));
                 Err(failure)
             }
-            Err(_) => Err(Failure::bad_request("The request body did not arrive in time")),
+            Err(_) => Err(Failure::bad_request(BODY_IS_LATE)),
         }
     }
 
@@ -192,6 +192,15 @@ mod tests {
         }
         let mut full = incoming(vec![vec![0; BODY_BYTES_MAX - 1], vec![0; 1]]);
         assert_eq!(full.bytes().await.unwrap().len(), BODY_BYTES_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_body_is_late_for_everybody_who_asks() {
+        let body = Body::from_stream(futures::stream::pending::<std::io::Result<Bytes>>());
+        let mut late = Incoming::new(Request::new(body), SourceAddr("test".into()));
+        for _ in 0..2 {
+            assert_eq!(late.bytes().await, Err(Failure::bad_request(BODY_IS_LATE)));
+        }
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@
 //! `document.rs` (large answers), `ahead.rs`, `lists.rs`, `dump.rs`, `read.rs` with `shapes.rs`,
 //! `roles.rs` and `about.rs`, `extension.rs`, `selection.rs`, `glance.rs`, `inventory.rs`,
 //! `acls.rs`, `refusals.rs`, `audit.rs`, `servers.rs` (the masters), `snapshot.rs`, `staleness.rs`,
-//! `mutating.rs`, `service.rs` (which thread answers), `line.rs` and `server.rs` (sockets).
+//! `mutating.rs`, `service.rs` (which thread answers), `server.rs` (sockets).
 
 mod about;
 mod acls;
@@ -32,8 +32,7 @@ mod incoming;
 mod inventory;
 mod leases;
 mod legacy;
-pub(crate) mod line;
-mod lists;
+pub(crate) mod lists;
 mod maintenance;
 mod mutating;
 mod negotiate;

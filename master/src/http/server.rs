@@ -9,13 +9,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::response::Response;
+use edge::line;
+use edge::patience::{self, FirstRequest, HEAD_TIME_MAX};
 use http::header::CONNECTION;
 use http::{HeaderValue, Version};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tls::{Parked, Stream, Tls};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
@@ -23,22 +24,14 @@ use tokio::runtime::Handle as Runtime;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use super::{Certified, Service, line, mutating};
+use super::{Certified, Service, mutating};
 use crate::config::Address;
 use crate::state::command::SourceAddr;
 
-/// How long a client may take to send its first byte, and then the head of a request. Also ends
-/// connections that idle between requests.
-const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
 /// How long clients are told to leave, each with its next answer, before connections are closed.
 const PARTING_TIME: Duration = Duration::from_millis(100);
 /// How long requests in flight may take once the process is to end.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
-/// HTTP/2 pings on connections that say nothing: too eager ones kill healthy streams. Agents say
-/// something more often, so that tens of thousands of them cost none.
-const PING_INTERVAL: Duration = Duration::from_secs(30);
-/// How long their answer may take.
-const PING_TIME_MAX: Duration = Duration::from_secs(20);
 /// Rest after a failed accept, such as for want of file descriptors.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
 
@@ -211,7 +204,6 @@ impl Connection {
                 stream
             }
         };
-        // The protocol is chosen by the first bytes, and the library waits for those without end.
         let mut first = [0; mutating::OPENING_BYTES];
         let length = tokio::select! {
             peeked = tokio::time::timeout(HEAD_TIME_MAX, stream.peek(&mut first)) => match peeked {
@@ -306,8 +298,10 @@ async fn serve(
     (peer, is_certified): (SourceAddr, bool),
     ends: Ends,
 ) {
-    let (parting, source) = (ends.clone(), peer.clone());
+    let first = FirstRequest::default();
+    let (parting, source, asked) = (ends.clone(), peer.clone(), first.clone());
     let service = service_fn(move |request: http::Request<Incoming>| {
+        asked.has_come();
         let version = request.version();
         let (service, ends, source) = (service.clone(), parting.clone(), source.clone());
         async move {
@@ -320,21 +314,18 @@ async fn serve(
             Ok::<_, Infallible>(ends.last(answer, version))
         }
     });
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
+    let mut builder = patience::server();
     // Each event is a chunk, and the library would hand the system only sixteen at a time.
     builder.http1().writev(false).max_buf_size(BUFFER_BYTES_MAX);
     builder
         .http2()
-        .timer(TokioTimer::new())
-        .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIME_MAX)
         .max_concurrent_streams(u32::from(STREAMS_MAX))
         .max_pending_accept_reset_streams(usize::from(STREAMS_MAX));
     let connection = builder.serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
+        () = first.is_late() => Err("nothing was asked in time".into()),
         () = ends.stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await

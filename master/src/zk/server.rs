@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use edge::line;
 use futures::{SinkExt, StreamExt};
 use proto::zk::{Call, Connect, Reply, Request};
 use raft::runtime::random;
@@ -24,7 +25,6 @@ use super::badge::{Admitted, Realm};
 use super::notice;
 use super::session::Session;
 use super::tree::Leader;
-use crate::http::line;
 use crate::leader::Handle;
 
 /// Most connections; further ones are closed at once.

@@ -1,7 +1,7 @@
 //! Connections whose other end is gone without a word: a machine without power, a line that drops
 //! everything. HTTP/1.1 has no pings of its own, so the kernel asks, and gives up what it cannot
 //! deliver: without that a scheduler that is gone would keep its offers for a quarter of an hour.
-//! Must not know what travels. Next: `server.rs`.
+//! Must not know what travels. Next: `given.rs`.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -18,7 +18,7 @@ const UNDELIVERED_MAX: Duration = Duration::from_secs(20);
 ///
 /// # Errors
 /// When the kernel does not take the options.
-pub(crate) fn watch(connection: &impl AsFd) -> io::Result<()> {
+pub fn watch(connection: &impl AsFd) -> io::Result<()> {
     sockopt::set_socket_keepalive(connection, true)?;
     sockopt::set_tcp_keepidle(connection, ASK_AFTER)?;
     sockopt::set_tcp_keepintvl(connection, ASK_AFTER)?;

@@ -1,0 +1,189 @@
+//! The agent's port: connections from their handshake to their end, and how long they may take.
+//! Must not know what is answered. Next: `access.rs`.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::body::Body;
+use edge::line;
+use edge::patience::{self, FirstRequest, HEAD_TIME_MAX};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use tls::{Stream, Tls};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Duration, timeout};
+use tracing::{debug, warn};
+
+use super::{Server, answer, route};
+
+/// Time for open requests after the order to stop.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// Rest after a failed accept, such as for want of file descriptors.
+const ACCEPT_REST: Duration = Duration::from_millis(50);
+/// The first bytes of a connection that are looked at: room for the longest path of executors.
+const OPENING_BYTES: usize = 48;
+
+/// Who is at the other end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Client {
+    /// It calls only now and then, and takes the end of its connection for the end of its agent.
+    Executor,
+    Other,
+}
+
+/// Serves until `stop` turns true, then lets open requests end for a moment. With TLS where there
+/// is any.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    tls: Option<Tls>,
+    server: Arc<Server>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let graceful = GracefulShutdown::new();
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            Some(_) = connections.join_next() => continue,
+            _ = stop.wait_for(|is_stopped| *is_stopped) => break,
+        };
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(ACCEPT_REST).await;
+                continue;
+            }
+        };
+        let (watcher, tls, server) = (graceful.watcher(), tls.clone(), Arc::clone(&server));
+        let mut stop = stop.clone();
+        connections.spawn(async move {
+            let opened = tokio::select! {
+                opened = open(stream, peer, tls) => opened,
+                _ = stop.wait_for(|is_stopped| *is_stopped) => None,
+            };
+            if let Some((stream, client)) = opened {
+                converse(stream, client, server, watcher).await;
+            }
+        });
+    }
+    drop(listener);
+    if timeout(DRAIN_TIMEOUT, graceful.shutdown()).await.is_err() {
+        debug!("connections were still open");
+    }
+    connections.shutdown().await;
+}
+
+/// A connection on which something was said in time.
+async fn open(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>) -> Option<(Stream, Client)> {
+    if let Err(error) = stream.set_nodelay(true) {
+        debug!(%error, "connection without TCP_NODELAY");
+    }
+    let is_local = peer.ip().is_loopback() || stream.local_addr().ok()?.ip() == peer.ip();
+    if !is_local && let Err(error) = line::watch(&stream) {
+        debug!(%error, "nobody watches this connection");
+    }
+    let mut stream = match tls {
+        None => Stream::from(stream),
+        Some(tls) => tls.accept(stream, peer).await?,
+    };
+    let mut first = [0; OPENING_BYTES];
+    let length = timeout(HEAD_TIME_MAX, stream.peek(&mut first)).await.ok()?.ok()?;
+    Some((stream, if is_local { Client::of(&first[..length]) } else { Client::Other }))
+}
+
+impl Client {
+    /// One on this machine, by its first bytes.
+    fn of(opening: &[u8]) -> Self {
+        let path = opening.split(|byte| b" ?".contains(byte)).nth(1);
+        match path.and_then(|path| str::from_utf8(path).ok()).map(route) {
+            Some("/api/v1/executor") => Self::Executor,
+            Some(_) | None => Self::Other,
+        }
+    }
+}
+
+async fn converse(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    client: Client,
+    server: Arc<Server>,
+    watcher: Watcher,
+) {
+    let first = FirstRequest::default();
+    let asked = first.clone();
+    let service = service_fn(move |request: axum::http::Request<Incoming>| {
+        asked.has_come();
+        let server = Arc::clone(&server);
+        async move { Ok::<_, Infallible>(answer(&server, request.map(Body::new)).await) }
+    });
+    let mut builder = patience::server();
+    if client == Client::Executor {
+        builder.http1().header_read_timeout(None);
+    }
+    let connection = builder.serve_connection(TokioIo::new(stream), service).into_owned();
+    let ended = tokio::select! {
+        ended = watcher.watch(connection) => ended,
+        () = first.is_late() => Err("nothing was asked in time".into()),
+    };
+    if let Err(error) = ended {
+        debug!(%error, "connection ended");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    /// What a client has heard that says this and no more; none while it is still connected
+    /// after an hour. The clock of these tests jumps.
+    async fn heard(said: &str) -> Option<String> {
+        let (mut near, far) = tokio::io::duplex(1 << 16);
+        near.write_all(said.as_bytes()).await.unwrap();
+        let (graceful, server) = (GracefulShutdown::new(), super::super::tests::server(None));
+        let client = Client::of(said.as_bytes());
+        tokio::spawn(converse(far, client, Arc::new(server), graceful.watcher()));
+        let mut heard = Vec::new();
+        timeout(Duration::from_secs(3_600), near.read_to_end(&mut heard)).await.ok()?.unwrap();
+        Some(String::from_utf8_lossy(&heard).into_owned())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_clients_lose_their_connection() {
+        for said in [
+            "P",
+            "PRI * HT",
+            "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+            "GET /state HTTP/1.1\r\nHo",
+            "GET /health HTTP/1.1\r\n\r\n",
+            "POST /api/v1/executor HTTP/1.1\r\nHo",
+        ] {
+            assert!(heard(said).await.is_some(), "{said}");
+        }
+        let late = heard("POST /api/v1 HTTP/1.1\r\nContent-Length: 20\r\n\r\n{").await.unwrap();
+        assert!(late.starts_with("HTTP/1.1 400") && late.ends_with("in time"), "{late}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_executor_keeps_its_connection_between_calls() {
+        for prefix in ["", "/slave(1)", "/slave%281%29"] {
+            let said = format!("POST {prefix}/api/v1/executor HTTP/1.1\r\n\r\n");
+            assert_eq!(heard(&said).await, None, "{said}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_client_loses_its_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _silent = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (stream, peer) = listener.accept().await.unwrap();
+        assert!(timeout(2 * HEAD_TIME_MAX, open(stream, peer, None)).await.unwrap().is_none());
+    }
+}
