@@ -24,9 +24,8 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use edge::auth::Viewer;
 use edge::files::Endpoint;
-use edge::form;
 use edge::patience::{BODY_IS_LATE, BODY_TIME_MAX};
-use edge::verbosity::{Raise, Verbosity};
+use edge::verbosity::Verbosity;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Duration, timeout};
@@ -118,7 +117,7 @@ async fn answer(server: &Server, request: Request) -> Response {
             Some(view) => of_containers(view, containers::statistics).await,
             None => recovering(),
         },
-        "/logging/toggle" => toggle(server, parts.uri.query(), &viewer),
+        "/logging/toggle" => process::toggle(server, parts.uri.query(), &viewer),
         "/files/browse" => files::answer(server, Endpoint::Browse, &parts.uri, &viewer).await,
         "/files/debug" => files::answer(server, Endpoint::Debug, &parts.uri, &viewer).await,
         "/files/read" => files::answer(server, Endpoint::Read, &parts.uri, &viewer).await,
@@ -151,23 +150,6 @@ async fn of_containers(view: View, look: fn(&View) -> Value) -> Response {
     }
 }
 
-/// `/logging/toggle`: tells how much is logged, or raises it for a time.
-fn toggle(server: &Server, query: Option<&str>, viewer: &Viewer<'_>) -> Response {
-    let query = match form::parse(query.unwrap_or_default()) {
-        Ok(query) => query,
-        Err(error) => return api::bad(error.to_string()),
-    };
-    match Raise::asked(&query) {
-        Ok(None) => plain(StatusCode::OK, format!("{}\n", server.verbosity.level())),
-        Ok(Some(_)) if !viewer.sets_log_level() => access::forbidden("To set this is"),
-        Ok(Some(raise)) => {
-            server.verbosity.raise(raise, viewer.principal());
-            StatusCode::OK.into_response()
-        }
-        Err(reason) => api::bad(reason),
-    }
-}
-
 async fn v1_executor(
     server: &Server,
     parts: &axum::http::request::Parts,
@@ -196,7 +178,7 @@ async fn v1(
     if parts.method != Method::POST {
         return not_post(&parts.method);
     }
-    api::call(&parts.headers, body, view, server, viewer).await
+    api::call(parts, body, view, server, viewer).await
 }
 
 /// The longest known path that the request's path begins with, as libprocess routes: in whole

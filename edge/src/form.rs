@@ -23,7 +23,24 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>, InvalidForm> {
     pairs(text).collect()
 }
 
-/// The same in their order, each as often as it comes.
+/// Whether a query asks only for what would come of a call.
+///
+/// # Errors
+/// Says what is misspelt. Other parameters are passed over, as in Mesos; this one would be a deed
+/// for a trial.
+pub fn is_dry_run(query: &BTreeMap<String, String>) -> Result<bool, String> {
+    let is_misspelt = |name: &&String| *name != "dry_run" && name.to_lowercase().starts_with("dry");
+    if let Some(name) = query.keys().find(is_misspelt) {
+        return Err(format!("Expecting 'dry_run', found '{name}'"));
+    }
+    match query.get("dry_run").map(String::as_str) {
+        None | Some("false") => Ok(false),
+        Some("true") => Ok(true),
+        Some(other) => Err(format!("Expecting 'dry_run' to be 'true' or 'false', found '{other}'")),
+    }
+}
+
+/// Keys and values in their order, each as often as it comes.
 pub fn pairs(text: &str) -> impl Iterator<Item = Result<(String, String), InvalidForm>> {
     text.split(['&', ';']).filter(|pair| !pair.is_empty()).map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));

@@ -3,6 +3,7 @@
 
 use axum::body::Bytes;
 use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response as Answer};
 use edge::auth::Viewer;
@@ -26,7 +27,7 @@ use crate::metrics;
 
 /// Answers one call, whose method is checked already.
 pub(super) async fn call(
-    headers: &HeaderMap,
+    Parts { headers, uri, .. }: &Parts,
     body: &Bytes,
     view: View,
     server: &Server,
@@ -42,7 +43,7 @@ pub(super) async fn call(
     let Some(media) = media::of_response(headers) else { return not_acceptable() };
     let kind = Type::try_from(kind).unwrap_or(Type::Unknown);
     if let Type::SetLoggingLevel | Type::ListFiles | Type::ReadFile = kind {
-        return match process::call(kind, call, &view, server, viewer).await {
+        return match process::call((kind, call), uri.query(), &view, server, viewer).await {
             Ok(Some(response)) => encode(&response, media),
             Ok(None) => StatusCode::OK.into_response(),
             Err(refusal) => *refusal,

@@ -1,23 +1,26 @@
 //! Calls about files and about how much is logged (spec §5.6). Next: `http/containers.rs`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::response::Response as Answer;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response as Answer};
 use edge::auth::Viewer;
 use edge::files::Part;
+use edge::form;
 use edge::verbosity::Raise;
 use proto::mesos::v1::agent::call::Type;
 use proto::mesos::v1::agent::{Call, Response, response};
 
 use super::api::bad;
 use super::files::{on_disk, shown};
-use super::{Server, access};
+use super::{Server, access, plain};
 use crate::driver::View;
 
 /// The answer to a call; none where it has no body.
 pub(super) async fn call(
-    kind: Type,
-    call: Call,
+    (kind, call): (Type, Call),
+    query: Option<&str>,
     view: &View,
     server: &Server,
     viewer: &Viewer<'_>,
@@ -25,14 +28,11 @@ pub(super) async fn call(
     let of = |kind: response::Type| Response { r#type: Some(kind.into()), ..Response::default() };
     match call {
         Call { set_logging_level: Some(asked), .. } if kind == Type::SetLoggingLevel => {
-            if !viewer.sets_log_level() {
-                return Err(Box::new(access::forbidden("To set this is")));
-            }
             let nanoseconds = u64::try_from(asked.duration.nanoseconds);
             let nanoseconds = nanoseconds
                 .map_err(|_| Box::new(bad("Expecting 'duration' not to be negative")))?;
             let duration = Duration::from_nanos(nanoseconds);
-            server.verbosity.raise(Raise { level: asked.level, duration }, viewer.principal());
+            raise(server, Raise { level: asked.level, duration }, &parse(query)?, viewer)?;
             Ok(None)
         }
         Call { list_files: Some(asked), .. } if kind == Type::ListFiles => {
@@ -55,4 +55,32 @@ pub(super) async fn call(
             Err(Box::new(bad(text)))
         }
     }
+}
+
+/// `/logging/toggle`: tells how much is logged, or raises it for a time.
+pub(super) fn toggle(server: &Server, query: Option<&str>, viewer: &Viewer<'_>) -> Answer {
+    let answer = parse(query).and_then(|query| match Raise::asked(&query).map_err(bad)? {
+        None => Ok(plain(StatusCode::OK, format!("{}\n", server.verbosity.level()))),
+        Some(asked) => raise(server, asked, &query, viewer).map(|()| ().into_response()),
+    });
+    answer.unwrap_or_else(|refusal| *refusal)
+}
+
+fn raise(
+    server: &Server,
+    asked: Raise,
+    query: &BTreeMap<String, String>,
+    viewer: &Viewer<'_>,
+) -> Result<(), Box<Answer>> {
+    if !viewer.sets_log_level() {
+        return Err(Box::new(access::forbidden("To set this is")));
+    }
+    if !form::is_dry_run(query).map_err(bad)? {
+        server.verbosity.raise(asked, viewer.principal());
+    }
+    Ok(())
+}
+
+fn parse(query: Option<&str>) -> Result<BTreeMap<String, String>, Box<Answer>> {
+    Ok(form::parse(query.unwrap_or_default()).map_err(|error| bad(error.to_string()))?)
 }

@@ -66,6 +66,15 @@ async fn post(server: &Server, call: &str) -> (u16, String) {
 }
 
 #[tokio::test]
+async fn a_dry_run_leaves_the_level_of_logging() {
+    let server = server(None);
+    for (more, status, level) in [("&dry_run=true", 200, 0), ("&dryrun", 400, 0), ("", 200, 3)] {
+        let path = format!("/logging/toggle?level=3&duration=1days{more}");
+        assert_eq!((get(&server, &path).await.0, server.verbosity.level()), (status, level));
+    }
+}
+
+#[tokio::test]
 async fn before_recovery() {
     let server = server(None);
     assert_eq!(get(&server, "/health").await, (200, "recovering 0/3".to_owned()));

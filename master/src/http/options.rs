@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use edge::form;
 use http::HeaderName;
 use http::header::IF_MATCH;
 
@@ -77,16 +78,9 @@ impl Options {
             Some("checkpointed") => Wait::checkpointed(timeout),
             Some(other) => return Err(neither("wait", ["committed", "checkpointed"], other)),
         };
-        // Other parameters are passed over, as in Mesos. This one would be a deed for a trial.
-        if let Some(name) =
-            query.keys().find(|name| *name != "dry_run" && name.to_lowercase().starts_with("dry"))
-        {
-            return Err(Failure::bad_request(format!("Expecting 'dry_run', found '{name}'")));
-        }
-        let earnest = match query.get("dry_run").map(String::as_str) {
-            None | Some("false") => Earnest::Real,
-            Some("true") => Earnest::DryRun,
-            Some(other) => return Err(neither("dry_run", ["true", "false"], other)),
+        let earnest = match form::is_dry_run(query).map_err(Failure::bad_request)? {
+            false => Earnest::Real,
+            true => Earnest::DryRun,
         };
         let key = single(incoming, &IDEMPOTENCY_KEY)?.map(Self::key).transpose()?;
         let if_version = single(incoming, &IF_MATCH)?.map(version).transpose()?.flatten();
