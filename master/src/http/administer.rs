@@ -3,6 +3,7 @@
 //! Next: `safeguard.rs`.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -20,6 +21,7 @@ use super::{App, dry_run};
 use crate::auth::{Action, Forbidden};
 use crate::leader::{Administration, Consistency, Granted};
 use crate::state::command::CommandKind;
+use crate::state::keys::IdempotencyKey;
 use crate::state::rejection::Rejection;
 
 /// Nanoseconds of a second.
@@ -37,6 +39,7 @@ struct Asked {
 pub(super) async fn call(app: &App, incoming: &Incoming, call: Call) -> Result<Response, Failure> {
     let options = Options::of(incoming)?;
     let asked = Asked::of(call)?;
+    incoming.asks_for(&asked.kind);
     permitted(app, incoming, &asked)?;
     execute(app, incoming, options, (asked.agent_id, asked.kind)).await
 }
@@ -49,20 +52,12 @@ pub(super) async fn execute(
     (agent_id, kind): (AgentId, CommandKind),
 ) -> Result<Response, Failure> {
     app.check_level(kind.needs())?;
-    let if_versions: BTreeMap<AgentId, u64> =
-        options.if_version.map(|version| (agent_id.clone(), version)).into_iter().collect();
+    let if_versions = versions(&agent_id, &options);
     if options.earnest == Earnest::DryRun {
         let view = app.view(incoming, Consistency::Linearizable).await?;
-        return dry_run::command(app, incoming, &view.state, (&agent_id, &if_versions, &kind));
+        return dry_run::command(app, incoming, &view.state, (&if_versions, &kind));
     }
-    let administration = Administration {
-        principal: incoming.principal.clone(),
-        source: incoming.source.clone(),
-        key: options.key,
-        if_versions: if_versions.clone(),
-        kind: kind.clone(),
-    };
-    let decided = until_decided(app, incoming, || app.handle.administer(administration.clone()));
+    let decided = decide(app, incoming, (options.key, if_versions), kind.clone());
     decided.await.map_err(|failure| as_mesos(&kind, failure))?;
     // No data, so no content type.
     Ok(Response::new(Body::empty()))
@@ -76,14 +71,27 @@ pub(super) async fn cluster(
     kind: CommandKind,
 ) -> Result<Granted, Failure> {
     app.check_level(kind.needs())?;
-    let administration = Administration {
-        principal: incoming.principal.clone(),
-        source: incoming.source.clone(),
-        key: options.key,
-        if_versions: BTreeMap::new(),
-        kind,
-    };
-    until_decided(app, incoming, || app.handle.administer(administration.clone())).await
+    decide(app, incoming, (options.key, BTreeMap::new()), kind).await
+}
+
+/// The version that a command about this agent was made on.
+pub(super) fn versions(agent_id: &AgentId, options: &Options) -> BTreeMap<AgentId, u64> {
+    options.if_version.map(|version| (agent_id.clone(), version)).into_iter().collect()
+}
+
+/// Has the log decide a command. What it refuses is in the trail by that.
+pub(super) async fn decide(
+    app: &App,
+    incoming: &Incoming,
+    (key, if_versions): (Option<IdempotencyKey>, BTreeMap<AgentId, u64>),
+    kind: CommandKind,
+) -> Result<Granted, Failure> {
+    let (principal, source) = (incoming.principal.clone(), incoming.source.clone());
+    let administration = Administration { principal, source, key, if_versions, kind };
+    let decided = until_decided(app, incoming, || app.handle.administer(administration.clone()));
+    decided.await.inspect_err(|failure| {
+        incoming.is_noted.store(matches!(failure, Failure::Refused(_)), Ordering::Relaxed);
+    })
 }
 
 impl Asked {

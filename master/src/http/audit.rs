@@ -7,7 +7,7 @@ use std::io;
 
 use axum::response::Response;
 use raft::Recorded;
-use resources::id::{AgentId, LogIndex, OperationId};
+use resources::id::{LogIndex, OperationId};
 use resources::operation::Operation;
 use serde::Serialize;
 
@@ -17,9 +17,9 @@ use super::{App, read, shapes};
 use crate::auth::Action;
 use crate::dump;
 use crate::state::Response as Outcome;
+use crate::state::amendment::Amendment;
 use crate::state::command::{Command, CommandKind, EdgeOutcome, EdgeRequest};
 use crate::state::operations::name;
-use crate::state::rules::Amendment;
 use crate::state::tenure::Reclaimed;
 
 /// Entries of an answer when the client does not say.
@@ -182,7 +182,7 @@ fn texts(resources: Vec<impl ToString>) -> Vec<String> {
 impl Entry {
     fn new(recorded: &Applied, slot: usize, command: &Command, response: &Outcome) -> Self {
         let is_refused = matches!(response, Outcome::Rejected(_));
-        let (call, agent_id, operations) = asked(&command.kind);
+        let (call, operations) = asked(&command.kind);
         Self {
             index: recorded.index.0,
             slot,
@@ -190,7 +190,7 @@ impl Entry {
             principal: command.principal.as_ref().map(ToString::to_string),
             source: command.source.to_string(),
             call,
-            agent_id: agent_id.map(ToString::to_string),
+            agent_id: command.kind.agent_id().map(ToString::to_string),
             operation_ids: operations.iter().map(|(id, _)| id.to_string()).collect(),
             before: operations.iter().flat_map(|(_, what)| texts(what.consumed())).collect(),
             after: operations.iter().flat_map(|(_, what)| texts(what.converted())).collect(),
@@ -253,23 +253,18 @@ impl Entry {
     }
 }
 
-type Asked<'a> = (String, Option<&'a AgentId>, Vec<(&'a OperationId, &'a Operation)>);
-
-/// The name of a request, the one agent that it is about, and its operations.
-fn asked(kind: &CommandKind) -> Asked<'_> {
+/// The name of a request, and its operations.
+fn asked(kind: &CommandKind) -> (String, Vec<(&OperationId, &Operation)>) {
     match kind {
-        CommandKind::Operate { agent_id, operation_id, operation } => {
-            (name(operation).to_owned(), Some(agent_id), vec![(operation_id, operation)])
+        CommandKind::Operate { operation_id, operation, .. } => {
+            (name(operation).to_owned(), vec![(operation_id, operation)])
         }
         CommandKind::Transact { members, .. } => {
             let operations = members.iter().map(|one| (&one.operation_id, &one.operation));
-            (TRANSACTION.to_owned(), None, operations.collect())
+            (TRANSACTION.to_owned(), operations.collect())
         }
-        CommandKind::Accept { accept, .. } => {
-            ("ACCEPT".to_owned(), Some(&accept.agent_id), Vec::new())
-        }
-        CommandKind::Reclaim { agent_id, .. } => ("RECLAIM".to_owned(), Some(agent_id), Vec::new()),
-        other => (call_of(other), None, Vec::new()),
+        CommandKind::Accept { .. } => ("ACCEPT".to_owned(), Vec::new()),
+        other => (call_of(other), Vec::new()),
     }
 }
 

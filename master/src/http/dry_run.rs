@@ -15,9 +15,10 @@ use super::{App, administer, read, shapes};
 use crate::auth::Viewer;
 use crate::leader::{Consistency, ReadFailure, Request};
 use crate::state::State;
+use crate::state::amendment::Amendment;
 use crate::state::command::CommandKind;
 use crate::state::dry_run::{AgentChange, FailedCheck};
-use crate::state::rules::{Amendment, Rule};
+use crate::state::rules::Rule;
 
 /// The body of the answer. Exactly one of its lists is empty, or both when nothing would change.
 #[derive(Serialize)]
@@ -38,11 +39,13 @@ struct Change {
     added: Vec<ResourceForm>,
 }
 
-/// What would become of an agent as a whole.
+/// What would become of an agent or a framework as a whole.
 #[derive(Serialize)]
 struct CommandAnswer {
     #[serde(flatten)]
     answer: Answer,
+    #[serde(flatten)]
+    amendment: Amendment,
     /// Tasks that would end.
     tasks: usize,
 }
@@ -121,28 +124,33 @@ pub(super) fn verdict(incoming: &Incoming, refusal: Option<&Failure>) -> Result<
     read::json(incoming, &answer)
 }
 
-/// What would come of a command about one agent.
+/// What would come of a command about one agent or framework.
 pub(super) fn command(
     app: &App,
     incoming: &Incoming,
     state: &State,
-    (agent_id, if_versions, kind): (&AgentId, &BTreeMap<AgentId, u64>, &CommandKind),
+    (if_versions, kind): (&BTreeMap<AgentId, u64>, &CommandKind),
 ) -> Result<Response, Failure> {
     let viewer = app.viewer(incoming);
-    let (changes, failing) = match state.dry_run_command(agent_id, if_versions, kind) {
-        Ok(changes) => (changes.iter().map(|change| Change::of(change, &viewer)).collect(), None),
+    let ((change, amendment), failing) = match state.dry_run_command(if_versions, kind) {
+        Ok(changed) => (changed, Vec::new()),
         Err(rejection) => {
             let refused = Failure::Refused(Box::new(Refused::new(rejection, &viewer)));
-            (Vec::new(), Some(administer::as_mesos(kind, refused)))
+            (Default::default(), vec![Failing::from(&administer::as_mesos(kind, refused))])
         }
     };
-    let ends_tasks = matches!(kind, CommandKind::MarkGone { .. } | CommandKind::Drain { .. });
-    let agent = state.agent(agent_id).filter(|_| ends_tasks);
-    let failing: Vec<Failing> = failing.iter().map(Failing::from).collect();
-    let would_be_accepted = failing.is_empty();
-    let answer = Answer { dry_run: true, would_be_accepted, changes, failing };
-    let tasks = agent.map_or(0, |agent| agent.tasks.size());
-    read::json(incoming, &CommandAnswer { answer, tasks })
+    let tasks = match kind {
+        CommandKind::MarkGone { agent_id } | CommandKind::Drain { agent_id, .. } => {
+            state.agent(agent_id).map_or(0, |agent| agent.tasks.size())
+        }
+        CommandKind::RemoveFramework { framework_id, .. } => {
+            state.framework(framework_id).map_or(0, |framework| framework.tasks.len())
+        }
+        _ => 0,
+    };
+    let changes = change.iter().map(|change| Change::of(change, &viewer)).collect();
+    let answer = Answer { dry_run: true, would_be_accepted: failing.is_empty(), changes, failing };
+    read::json(incoming, &CommandAnswer { answer, amendment, tasks })
 }
 
 impl Change {

@@ -21,7 +21,7 @@ use proto::mesos::v1::master::call::Type;
 use resources::id::Principal;
 
 use super::error::Failure;
-use crate::state::command::SourceAddr;
+use crate::state::command::{CommandKind, SourceAddr};
 
 /// Largest body that is read (published in the guide).
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
@@ -46,6 +46,8 @@ pub(crate) struct Incoming {
     query: OnceLock<Result<BTreeMap<String, String>, InvalidForm>>,
     /// The type of that call, once it is known.
     pub(crate) named: Option<Type>,
+    /// The command that it asks for, for the trail.
+    command: OnceLock<Box<CommandKind>>,
     /// Whether the trail was seen to by somebody who knew what it asks for.
     pub(crate) is_noted: AtomicBool,
     body: Content,
@@ -63,9 +65,27 @@ enum Content {
 impl Incoming {
     pub(crate) fn new(request: Request, source: SourceAddr) -> Self {
         let (head, body) = request.into_parts();
-        let body = Content::Unread(Mutex::new(body));
-        let (query, is_noted) = (OnceLock::new(), AtomicBool::new(false));
-        Self { head, principal: None, source, call: None, query, named: None, is_noted, body }
+        Self {
+            head,
+            principal: None,
+            source,
+            call: None,
+            query: OnceLock::new(),
+            named: None,
+            command: OnceLock::new(),
+            is_noted: AtomicBool::new(false),
+            body: Content::Unread(Mutex::new(body)),
+        }
+    }
+
+    /// Says which command it asks for, as soon as that is known: the trail names it from then on.
+    pub(crate) fn asks_for(&self, kind: &CommandKind) {
+        self.command.get_or_init(|| Box::new(kind.clone()));
+    }
+
+    /// That command.
+    pub(crate) fn command(&self) -> Option<&CommandKind> {
+        self.command.get().map(AsRef::as_ref)
     }
 
     /// One header as text.

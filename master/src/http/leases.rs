@@ -33,6 +33,8 @@ pub(super) async fn renew(
     let options = Options::of(incoming)?;
     let (agent_id, named) = convert::operation::from_unreserve(asked)?;
     let resources = named.consumed();
+    let kind = CommandKind::Renew { agent_id: agent_id.clone(), resources: resources.clone() };
+    incoming.asks_for(&kind);
     let has_ttl = |resource: &Resource| {
         resource.is_dynamically_reserved()
             && matches!(lease::ttl(&resource.reservations), Ok(Some(_)))
@@ -41,8 +43,7 @@ pub(super) async fn renew(
         let text = format!("Expecting reservations with a time to live (label {TTL_LABEL})");
         return Err(Failure::bad_request(text));
     }
-    let reserve = Operation::Reserve { resources: resources.clone(), source: Vec::new() };
+    let reserve = Operation::Reserve { resources, source: Vec::new() };
     app.config.authorizer.operation(incoming.principal.as_ref(), &reserve, |_| None)?;
-    let kind = CommandKind::Renew { agent_id: agent_id.clone(), resources };
     administer::execute(app, incoming, options, (agent_id, kind)).await
 }

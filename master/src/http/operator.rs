@@ -109,12 +109,7 @@ pub(super) fn is_mutating(kind: Type) -> bool {
 
 /// Whether a call of this type changes nothing.
 pub(super) fn is_read(kind: Type) -> bool {
-    matches!(kind_of(kind), Kind::Read | Kind::Explain | Kind::Files)
-}
-
-/// Whether a call of this type is a command about an agent that the log decides.
-pub(super) fn is_about_agents(kind: Type) -> bool {
-    matches!(kind_of(kind), Kind::Agent | Kind::Safeguard | Kind::Renew)
+    matches!(kind_of(kind), Kind::Read | Kind::Subscribe | Kind::Explain | Kind::Files)
 }
 
 /// Executes an operation on resources.

@@ -73,6 +73,8 @@ struct Object<'a> {
 pub(super) async fn start(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
     let options = Options::of_cluster(incoming)?;
     let scope = scope(&incoming.bytes().await?)?;
+    let kind = CommandKind::Purge { scope: scope.clone() };
+    incoming.asks_for(&kind);
     permitted(app, incoming)?;
     let state = app.view(incoming, Consistency::Linearizable).await?.state;
     let within =
@@ -85,9 +87,7 @@ pub(super) async fn start(app: &App, incoming: &mut Incoming) -> Result<Response
         let objects: Vec<Object<'_>> = within().map(|(agent, it)| Object::of(agent, it)).collect();
         return read::json(incoming, &json!({"dry_run": true, "objects": objects}));
     }
-    let Granted::Purge(id) =
-        administer::cluster(app, incoming, options, CommandKind::Purge { scope }).await?
-    else {
+    let Granted::Purge(id) = administer::cluster(app, incoming, options, kind).await? else {
         unreachable!("a purge begins or is refused");
     };
     let mut response = read::json(incoming, &json!({"purge_id": id}))?;
@@ -100,9 +100,10 @@ pub(super) async fn cancel(app: &App, incoming: &Incoming, id: &str) -> Result<R
     let options = Options::of_cluster(incoming)?;
     permitted(app, incoming)?;
     let mut state = app.view(incoming, Consistency::Linearizable).await?.state;
-    let purge_id = find(&state, id)?.id;
+    let kind = CommandKind::CancelPurge { purge_id: find(&state, id)?.id };
+    incoming.asks_for(&kind);
     if options.earnest == Earnest::Real {
-        administer::cluster(app, incoming, options, CommandKind::CancelPurge { purge_id }).await?;
+        administer::cluster(app, incoming, options, kind).await?;
         // The leader has applied everything that it has answered.
         state = app.view(incoming, Consistency::Stale).await?.state;
     }

@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::error::{Failure, Refused, Report};
 use super::incoming::Incoming;
 use super::options::{Earnest, Options};
-use super::{App, execute, read, shapes};
+use super::{App, administer, read, shapes};
 use crate::auth::Viewer;
-use crate::leader::{Administration, Consistency};
+use crate::leader::Consistency;
 use crate::state::agents::Agent;
 use crate::state::command::{CommandKind, Standing};
 use crate::state::limits::DIVERGING_OBJECTS_MAX;
@@ -153,8 +153,11 @@ pub(super) async fn call(
         return Err(refuse(ReconcileRefusal::Moved { found: difference.held }));
     }
     let choices = choices(&body, &difference)?;
-    permitted(app, incoming, &choices)?;
     let held = difference.held;
+    let kind =
+        CommandKind::Reconcile { agent_id: agent_id.clone(), held, choices: choices.clone() };
+    incoming.asks_for(&kind);
+    permitted(app, incoming, &choices)?;
     let mut answer = Answer::new(&agent_id, &choices, &app.viewer(incoming));
     answer.is_cut = difference.foreign.len().max(difference.missing.len()) >= DIVERGING_OBJECTS_MAX;
     if options.earnest == Earnest::DryRun {
@@ -167,15 +170,8 @@ pub(super) async fn call(
         }
         return read::json(incoming, &answer);
     }
-    let if_versions = options.if_version.map(|version| (agent_id.clone(), version));
-    let administration = Administration {
-        principal: incoming.principal.clone(),
-        source: incoming.source.clone(),
-        key: options.key,
-        if_versions: if_versions.into_iter().collect(),
-        kind: CommandKind::Reconcile { agent_id, held, choices },
-    };
-    execute::until_decided(app, incoming, || app.handle.administer(administration.clone())).await?;
+    let if_versions = administer::versions(&agent_id, &options);
+    administer::decide(app, incoming, (options.key, if_versions), kind).await?;
     read::json(incoming, &answer)
 }
 

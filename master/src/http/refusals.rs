@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::{HeaderName, Method};
 use parking_lot::Mutex;
+use resources::id::AgentId;
 use resources::text::Text;
 use resources::time::Timestamp;
 
@@ -41,7 +42,7 @@ pub(super) struct Refusals(Mutex<Gathered>);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Manner {
     is_dry: bool,
-    /// Whether a refusal of the leader's stands in the log: under a key, and about whole agents.
+    /// Whether a refusal of the leader's stands in the log, as it does under a key.
     is_logged: bool,
 }
 
@@ -71,12 +72,12 @@ impl Refusals {
         let dry_run = incoming.query().ok().and_then(|query| query.get("dry_run"));
         let manner = Manner {
             is_dry: dry_run.is_some_and(|dry_run| dry_run == "true"),
-            is_logged: incoming.headers().contains_key(IDEMPOTENCY_KEY)
-                || incoming.named.is_some_and(operator::is_about_agents),
+            is_logged: incoming.headers().contains_key(IDEMPOTENCY_KEY),
         };
-        if let Some(outcome) = manner.outcome(failure)
-            && let Some(call) = call(incoming)
-        {
+        let Some(outcome) = manner.outcome(failure) else { return };
+        if let Some(kind) = incoming.command() {
+            self.add_command(incoming, (kind, kind.agent_id()), outcome);
+        } else if let Some(call) = call(incoming) {
             self.0.lock().add(request(incoming, call, outcome));
         }
     }
@@ -114,9 +115,21 @@ impl Refusals {
         failure: Option<&Failure>,
     ) {
         incoming.is_noted.store(true, Ordering::Relaxed);
-        let Some(outcome) = manner.outcome(failure) else { return };
-        let subject = Some(Subject { after: vec![brief(rule)], ..Subject::default() });
-        let request = request(incoming, &audit::call_of(rule), outcome);
+        if let Some(outcome) = manner.outcome(failure) {
+            self.add_command(incoming, (rule, None), outcome);
+        }
+    }
+
+    /// Under the name that the log would have given it.
+    fn add_command(
+        &self,
+        incoming: &Incoming,
+        (command, agent_id): (&impl Display, Option<&AgentId>),
+        outcome: EdgeOutcome,
+    ) {
+        let (agent_id, after) = (agent_id.cloned(), vec![brief(command)]);
+        let subject = Some(Subject { agent_id, before: Vec::new(), after });
+        let request = request(incoming, &audit::call_of(command), outcome);
         self.0.lock().add(EdgeRequest { subject, ..request });
     }
 }

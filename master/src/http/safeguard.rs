@@ -26,13 +26,13 @@ pub(super) async fn call(
     let care = care(&asked)?;
     let SafeguardVolumes { agent_id, volumes, .. } = asked;
     let asked = convert::operation::from_destroy(DestroyVolumes { agent_id, volumes })?;
+    let (agent_id, volumes) = (asked.0.clone(), asked.1.consumed());
+    let kind = CommandKind::Safeguard { agent_id: agent_id.clone(), volumes, care };
+    incoming.asks_for(&kind);
     permit::operation(app, incoming, options.earnest, &asked).await?;
     if matches!(care, Care::Trash { .. }) {
         forced::check(app, incoming, std::slice::from_ref(&asked)).await?;
     }
-    let (agent_id, operation) = asked;
-    let kind =
-        CommandKind::Safeguard { agent_id: agent_id.clone(), volumes: operation.consumed(), care };
     administer::execute(app, incoming, options, (agent_id, kind)).await
 }
 

@@ -118,6 +118,7 @@ pub(super) async fn change(
     let options = Options::of_cluster(incoming)?;
     let earnest = options.earnest;
     let change = decode(call, &incoming.bytes().await?)?;
+    incoming.asks_for(&CommandKind::ChangeMembers(change.clone()));
     if !app.config.authorizer.may(incoming.principal.as_ref(), Action::ManageServers, None) {
         return Err(Failure::Forbidden("the members are not yours to change".to_owned()));
     }

@@ -13,9 +13,10 @@ use resources::id::FrameworkId;
 use super::error::Failure;
 use super::incoming::Incoming;
 use super::options::{Earnest, Options};
-use super::{App, dry_run, execute};
+use super::{App, administer, dry_run};
 use crate::auth::Action;
-use crate::leader::{Administration, Consistency};
+use crate::leader::Consistency;
+use crate::state::State;
 use crate::state::command::CommandKind;
 
 /// The unversioned endpoint: `frameworkId=…` in a form body.
@@ -43,43 +44,39 @@ pub(super) async fn call(
 
 async fn remove(app: &App, incoming: &Incoming, id: &str) -> Result<Response, Failure> {
     let options = Options::of(incoming)?;
-    let framework_id = permitted(app, incoming, id, &options).await?;
+    let framework_id = FrameworkId::parse(id).map_err(|_| unknown())?;
+    let kind = CommandKind::RemoveFramework { framework_id: framework_id.clone(), witness: None };
+    incoming.asks_for(&kind);
+    let state = app.view(incoming, Consistency::Linearizable).await?.state;
+    permitted(app, incoming, (&state, &framework_id), &options)?;
     if options.earnest == Earnest::DryRun {
-        return dry_run::verdict(incoming, None);
+        return dry_run::command(app, incoming, &state, (&BTreeMap::new(), &kind));
     }
-    let administration = Administration {
-        principal: incoming.principal.clone(),
-        source: incoming.source.clone(),
-        key: options.key,
-        if_versions: BTreeMap::new(),
-        kind: CommandKind::RemoveFramework { framework_id, witness: None },
-    };
-    execute::until_decided(app, incoming, || app.handle.administer(administration.clone())).await?;
+    drop(state);
+    administer::cluster(app, incoming, options, kind).await?;
     // No data, so no content type.
     Ok(Response::new(Body::empty()))
 }
 
-/// The framework, if the caller may remove it. Whoever may not see it learns that it is there:
+/// Whether the caller may remove the framework. Whoever may not see it learns that it is there:
 /// Mesos, too, looks for it before it asks for the permission.
-async fn permitted(
+fn permitted(
     app: &App,
     incoming: &Incoming,
-    id: &str,
+    (state, framework_id): (&State, &FrameworkId),
     options: &Options,
-) -> Result<FrameworkId, Failure> {
-    let framework_id = FrameworkId::parse(id).map_err(|_| unknown())?;
-    let view = app.view(incoming, Consistency::Linearizable).await?;
+) -> Result<(), Failure> {
     // A call under a key may be the repeat of the one that removed it.
     let removed = || {
         options.key.as_ref()?;
-        view.state.completed_frameworks().find(|framework| framework.id == framework_id)
+        state.completed_frameworks().find(|framework| framework.id == *framework_id)
     };
-    let framework = view.state.framework(&framework_id).or_else(removed).ok_or_else(unknown)?;
+    let framework = state.framework(framework_id).or_else(removed).ok_or_else(unknown)?;
     let owner = framework.info.principal.as_ref().map(|owner| owner.as_str());
     let may =
         app.config.authorizer.may(incoming.principal.as_ref(), Action::TeardownFramework, owner);
     match may {
-        true => Ok(framework_id),
+        true => Ok(()),
         false => Err(Failure::Forbidden(format!("framework {framework_id} is not yours to end"))),
     }
 }

@@ -1,7 +1,7 @@
 //! The trail of requests. Whatever the log decides stands in the log, with who asked and from
 //! where, and the digest over all entries binds it. Requests that were refused before that, or only
 //! tried, are told to the log afterwards, many at a time. Must not know where they came in. Next:
-//! `codec.rs`.
+//! `amendment.rs`.
 
 use std::fmt;
 
@@ -73,6 +73,26 @@ impl fmt::Display for EdgeRequest {
 }
 
 impl CommandKind {
+    /// The one agent that a request is about.
+    #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most are about none, or are no requests")]
+    pub fn agent_id(&self) -> Option<&AgentId> {
+        match self {
+            Self::Operate { agent_id, .. }
+            | Self::Safeguard { agent_id, .. }
+            | Self::EmptyTrash { agent_id, .. }
+            | Self::Renew { agent_id, .. }
+            | Self::Reclaim { agent_id, .. }
+            | Self::Reconcile { agent_id, .. }
+            | Self::MarkGone { agent_id }
+            | Self::Deactivate { agent_id }
+            | Self::Reactivate { agent_id }
+            | Self::Drain { agent_id, .. } => Some(agent_id),
+            Self::Accept { accept, .. } => Some(&accept.agent_id),
+            _ => None,
+        }
+    }
+
     /// Whether somebody outside asks for this, rather than the cluster itself.
     #[must_use]
     pub const fn is_request(&self) -> bool {

@@ -9,11 +9,12 @@ use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::text::Text;
 
+use super::amendment::Amendment;
 use super::checks::check_form;
 use super::command::{Command, CommandKind, Response, SourceAddr};
 use super::operations::Stamp;
 use super::rejection::Rejection;
-use super::rules::{Amendment, Rule};
+use super::rules::Rule;
 use super::transactions::{Draft, check_size, member, place};
 use super::usage::part;
 use super::{Moment, State};
@@ -181,10 +182,9 @@ impl State {
     /// What `apply` would answer now.
     pub fn dry_run_command(
         &self,
-        agent_id: &AgentId,
         if_versions: &BTreeMap<AgentId, u64>,
         kind: &CommandKind,
-    ) -> Result<Vec<AgentChange>, Rejection> {
+    ) -> Result<(Option<AgentChange>, Amendment), Rejection> {
         let mut after = self.clone();
         let command = Command {
             principal: None,
@@ -197,14 +197,18 @@ impl State {
         if let Response::Rejected(rejection) = response {
             return Err(rejection);
         }
-        let Some(before) = self.agent(agent_id) else { return Ok(Vec::new()) };
-        let nothing = Resources::new();
+        let amendment =
+            if let Response::Amended(it) = response { it } else { Amendment::default() };
+        Ok((kind.agent_id().and_then(|id| self.agent_change(&after, id)), amendment))
+    }
+
+    fn agent_change(&self, after: &Self, agent_id: &AgentId) -> Option<AgentChange> {
+        let (before, nothing) = (self.agent(agent_id)?, Resources::new());
         let total = after.agent(agent_id).map_or(&nothing, |agent| &agent.total);
         let (removed, added) = (beyond(&before.total, total), beyond(total, &before.total));
         let (agent_id, resource_version) = (agent_id.clone(), before.resource_version);
-        let change = AgentChange { agent_id, resource_version, removed, added };
-        let is_change = !(change.removed.is_empty() && change.added.is_empty());
-        Ok(is_change.then_some(change).into_iter().collect())
+        let is_change = !(removed.is_empty() && added.is_empty());
+        is_change.then_some(AgentChange { agent_id, resource_version, removed, added })
     }
 
     fn trial<'a>(&self, principal: Option<&'a Principal>) -> Stamp<'a> {

@@ -15,3 +15,5 @@ pub const TENURE: u32 = 5;
 pub const MEMBERS: u32 = 6;
 /// What rules replace and what refused requests were about, in the trail; events of safeguards.
 pub const PARTICULARS: u32 = 7;
+/// What commands about agents, safeguards, leases and frameworks have changed, in the trail.
+pub const AMENDMENTS: u32 = 8;

@@ -6,10 +6,11 @@
 //! and answered), `reading` (what can be looked up), [`agents`], [`usage`] (what of one is free),
 //! [`presence`], [`activation`] and [`gone`] (their lives), [`limits`], [`keys`] (repeats),
 //! [`rules`] ([`quota`], [`weights`], [`maintenance`], [`acls`], [`owners`]), [`level`],
-//! [`members`], [`audit`], [`safeguards`] and [`tenure`] (how things are kept, and how they end),
-//! [`operations`], [`checks`], [`transactions`], [`dry_run`], [`explain`], [`reservations`],
-//! [`confirm`], [`reconcile`] (what a registration comes to), [`frameworks`], [`tasks`], `judge`
-//! (ACCEPT), `feedback` (what frameworks hear of operations), [`codec`] (snapshots).
+//! [`members`], [`audit`], [`amendment`], [`safeguards`] and [`tenure`] (how things are kept, and
+//! how they end), [`operations`], [`checks`], [`transactions`], [`dry_run`], [`explain`],
+//! [`reservations`], [`confirm`], [`reconcile`] (what a registration comes to), [`frameworks`],
+//! [`tasks`], `judge` (ACCEPT), `feedback` (what frameworks hear of operations), [`codec`]
+//! (snapshots).
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -22,6 +23,7 @@ pub mod accept;
 pub mod acls;
 pub mod activation;
 pub mod agents;
+pub mod amendment;
 pub mod audit;
 mod checks;
 pub mod codec;
@@ -98,7 +100,7 @@ use self::tenure::purges::{Purge, PurgeId};
 pub use self::transactions::{TransactionId, TransactionRecord, TransactionState};
 
 /// The highest feature level that this program knows.
-pub const LEVEL: u32 = level::PARTICULARS;
+pub const LEVEL: u32 = level::AMENDMENTS;
 
 /// When and where in the log something happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -267,8 +269,12 @@ impl State {
 
     fn decide(&mut self, now: Moment, command: &Command) -> (Response, Vec<Effect>) {
         let versions = self.check_versions(&command.if_versions);
+        let old = self.concerned(&command.kind);
         match versions.and_then(|()| self.change(now, command)) {
-            Ok(applied) => applied,
+            Ok((response, effects)) => {
+                let amendment = old.map(|old| self.amended(&old, &command.kind));
+                (amendment.map_or(response, Response::Amended), effects)
+            }
             Err(rejection) => {
                 let effects = match rejection.concern() {
                     Concern::Broken(what) => self.raise_alarm(now.index, what),

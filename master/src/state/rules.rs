@@ -2,12 +2,12 @@
 //! access control lists, owner guards. Each is one command, checked early and again in `apply`.
 //! Must not know how offers follow. Next: `quota.rs`, `weights.rs`, `maintenance.rs`, `acls.rs`.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::acls::AclUpdate;
+use super::amendment::{Amendment, Lines};
 use super::command::{Effect, Response};
 use super::maintenance::MaintenanceUpdate;
 use super::owners::GuardUpdate;
@@ -68,15 +68,6 @@ impl fmt::Display for Rule {
     }
 }
 
-/// What a rule has changed, in words. The digest covers them: they change with a level alone.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Amendment {
-    /// What held, and holds no more.
-    pub before: Vec<String>,
-    /// What holds in its place.
-    pub after: Vec<String>,
-}
-
 impl State {
     /// The early check of a rule; `apply` repeats it.
     ///
@@ -108,14 +99,11 @@ impl State {
         if self.level() < level::PARTICULARS {
             return Ok((Response::Ruled, effects));
         }
-        let new = self.in_force(rule);
-        let before = old.difference(&new).cloned().collect();
-        let after = new.difference(&old).cloned().collect();
-        Ok((Response::Amended(Amendment { before, after }), effects))
+        Ok((Response::Amended(Amendment::between(&old, &self.in_force(rule))), effects))
     }
 
     /// What holds of the things that a rule is about, a line for each.
-    fn in_force(&self, rule: &Rule) -> BTreeSet<String> {
+    fn in_force(&self, rule: &Rule) -> Lines {
         match rule {
             Rule::Quota(update) => {
                 let line = |role| Some(format!("quota of {role}: {}", self.quota(role)?));

@@ -119,3 +119,34 @@ async fn what_a_follower_refuses_and_what_a_rule_replaces() {
         assert_eq!(told["after"], json!(["weight of ads: 3.5"]));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_has_one_name_and_its_agent_however_it_ends() {
+    let (_cluster, leader, agent) = guarded_with(&["--audit-trail-mb=8"]).await;
+    let by = async |name: &str, query: &str, call: &Value| {
+        let request = client().post(format!("http://{leader}/api/v1{query}")).json(call);
+        send(request.basic_auth(name, Some(name))).await
+    };
+    let about = |kind: &str, id: &str| {
+        let asked = json!({"agent_id": {"value": id}});
+        json!({"type": kind, kind.to_lowercase(): asked})
+    };
+    assert_eq!(by("ops", "", &about("MARK_AGENT_GONE", "c-S9")).await.status, 404);
+    assert_eq!(by("ops", "?after=x", &json!({"type": "SUBSCRIBE"})).await.status, 400);
+    let deactivate = about("DEACTIVATE_AGENT", agent.id.as_str());
+    assert_eq!(by("denied", "", &deactivate).await.status, 403);
+    let tried = by("ops", "?dry_run=true", &deactivate).await.json();
+    assert_eq!(by("ops", "", &deactivate).await.status, 200);
+
+    for outcome in ["refused", "tried", "accepted"] {
+        assert_eq!(noted(&leader, "DEACTIVATE", outcome).await["agent_id"], agent.id.as_str());
+    }
+    for told in [tried, noted(&leader, "DEACTIVATE", "accepted").await] {
+        assert_eq!(told["before"], json!([format!("agent {}: ACTIVE", agent.id)]));
+        assert_eq!(told["after"], json!([format!("agent {}: DEACTIVATED", agent.id)]));
+    }
+    let trail = json(&leader, "/api/v1/audit").await.unwrap();
+    let refused = trail.as_array().unwrap().iter().filter(|entry| entry["outcome"] == "refused");
+    let calls: Vec<_> = refused.map(|entry| entry["call"].clone()).collect();
+    assert_eq!(calls, ["MARK_GONE", "DEACTIVATE"], "each once, and no read");
+}

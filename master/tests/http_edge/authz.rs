@@ -34,6 +34,7 @@ const ACLS: &str = r#"{
         {"principals": {"values": ["ops"]}, "roles": {"type": "ANY"}},
         {"principals": {"values": ["denied"]}, "roles": {"values": ["web"]}},
         {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}],
+    "deactivate_agents": [{"principals": {"values": ["denied"]}, "agents": {"type": "NONE"}}],
     "view_flags": [
         {"principals": {"values": ["ops"]}, "flags": {"type": "ANY"}},
         {"principals": {"type": "ANY"}, "flags": {"type": "NONE"}}],

@@ -7,9 +7,9 @@ use resources::id::{AgentId, FrameworkId, OperationId};
 use resources::resource::Resource;
 use serde::{Deserialize, Serialize};
 
+use super::super::amendment::Amendment;
 use super::super::members::ChangeId;
 use super::super::rejection::{Rejection, list};
-use super::super::rules::Amendment;
 use super::super::tenure::Reclaimed;
 use super::super::tenure::purges::PurgeId;
 use super::super::transactions::TransactionId;
@@ -60,7 +60,7 @@ pub enum Response {
     },
     /// The rule holds from now on.
     Ruled,
-    /// The same, with what it has changed, for the trail.
+    /// A rule holds or a command is done, with what it has changed, for the trail.
     Amended(Amendment),
     /// The purge has begun.
     Purging {
