@@ -87,7 +87,7 @@ fn run() -> Result<(), Failure> {
 }
 
 fn master(argv: &[String]) -> Result<(), Failure> {
-    pages::begin_small();
+    pages::begin_small(Pages::Large);
     let (flags, origins) = MASTER.parse::<master::config::Flags>(argv)?;
     let config = flags.into_config().map_err(|error| usage("master", &origins, error))?;
     let filter = telemetry::start(&telemetry::server_default())?;
@@ -105,7 +105,7 @@ fn master(argv: &[String]) -> Result<(), Failure> {
 }
 
 fn agent(argv: &[String]) -> Result<(), Failure> {
-    pages::begin_small();
+    pages::begin_small(Pages::Small);
     let (flags, origins) = AGENT.parse::<agent::config::Flags>(argv)?;
     let config = flags.into_config().map_err(|error| usage("agent", &origins, error))?;
     let filter = telemetry::start(&telemetry::server_default())?;

@@ -16,6 +16,10 @@ const GROWN_KIB: u64 = 16 << 10;
 /// Time between two looks at that.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The allocator's switch for large pages, and the setting with which it gives memory back in whole
+/// ones only. Otherwise it breaks them up: a master that has worked for minutes keeps a third.
+const WHOLE_PAGES: (&str, &str) = ("MIMALLOC_ALLOW_THP", "2");
+
 /// A size of pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pages {
@@ -35,7 +39,8 @@ impl Pages {
 
 /// Takes small pages from the first byte on. The allocator has touched two large ones before
 /// `main`, a sixth of an idle master, so the program begins once more in the same process.
-pub(crate) fn begin_small() {
+/// `later` are those that it may come to take.
+pub(crate) fn begin_small(later: Pages) {
     let is_small = || transparent_huge_pages_are_disabled() == Ok(true);
     if is_small() {
         return;
@@ -43,8 +48,10 @@ pub(crate) fn begin_small() {
     Pages::Small.take();
     let mut argv = env::args_os();
     if let (true, Ok(program), Some(name)) = (is_small(), env::current_exe(), argv.next()) {
+        let is_ours = later == Pages::Large && env::var_os(WHOLE_PAGES.0).is_none();
+        let setting = is_ours.then_some(WHOLE_PAGES);
         // Where that fails it goes on as it is.
-        let _error = Command::new(program).arg0(name).args(argv).exec();
+        let _error = Command::new(program).arg0(name).args(argv).envs(setting).exec();
     }
 }
 
