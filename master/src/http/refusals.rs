@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use edge::form;
 use http::{HeaderName, Method};
 use parking_lot::Mutex;
 use resources::id::AgentId;
@@ -69,9 +70,8 @@ impl Refusals {
         if incoming.is_noted.load(Ordering::Relaxed) {
             return;
         }
-        let dry_run = incoming.query().ok().and_then(|query| query.get("dry_run"));
         let manner = Manner {
-            is_dry: dry_run.is_some_and(|dry_run| dry_run == "true"),
+            is_dry: incoming.query().is_ok_and(|query| form::is_dry_run(query) == Ok(true)),
             is_logged: incoming.headers().contains_key(IDEMPOTENCY_KEY),
         };
         let Some(outcome) = manner.outcome(failure) else { return };
