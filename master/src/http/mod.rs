@@ -9,7 +9,7 @@
 //! `document.rs` (large answers), `ahead.rs`, `lists.rs`, `dump.rs`, `read.rs` with `shapes.rs`,
 //! `roles.rs` and `about.rs`, `extension.rs`, `selection.rs`, `glance.rs`, `inventory.rs`,
 //! `acls.rs`, `refusals.rs`, `audit.rs`, `servers.rs` (the masters), `snapshot.rs`, `staleness.rs`,
-//! `mutating.rs`, `service.rs` (which thread answers), `server.rs` (sockets).
+//! `mutating.rs`, `service.rs` (which thread answers), `bypass.rs`, `server.rs` (sockets).
 
 mod about;
 mod acls;
@@ -18,6 +18,7 @@ mod ahead;
 mod answers;
 mod audit;
 mod bulk;
+mod bypass;
 mod document;
 mod dry_run;
 mod dump;

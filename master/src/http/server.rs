@@ -24,6 +24,7 @@ use tokio::runtime::Handle as Runtime;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
+use super::bypass::Bypass;
 use super::{Certified, Service, mutating};
 use crate::config::Address;
 use crate::state::command::SourceAddr;
@@ -239,20 +240,21 @@ impl Connection {
         };
         let (parting, others, source) = (ends.clone(), threads.others.clone(), peer.clone());
         let is_misplaced = CancellationToken::new();
-        let moving = is_misplaced.clone();
+        let (moving, bypass) = (is_misplaced.clone(), Bypass::default());
+        let wire = TokioIo::new(bypass.beside(stream));
         let service = service_fn(move |request: http::Request<Incoming>| {
             let version = request.version();
             let (service, ends, source) = (service.clone(), parting.clone(), source.clone());
-            let (others, moving) = (threads.others.clone(), moving.clone());
+            let (others, moving, bypass) = (threads.others.clone(), moving.clone(), bypass.clone());
             async move {
                 let answer = service.answer_call(request, source, others, moving).await?;
-                Ok::<_, Infallible>(ends.last(answer, version))
+                Ok::<_, Infallible>(ends.last(bypass.divert(answer), version))
             }
         });
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
         builder.writev(false).max_buf_size(BUFFER_BYTES_MAX);
-        let connection = builder.serve_connection(TokioIo::new(stream), service);
+        let connection = builder.serve_connection(wire, service);
         let mut serving = Box::pin(async move {
             let mut connection = std::pin::pin!(connection);
             let ended = tokio::select! {
@@ -298,11 +300,12 @@ async fn serve(
     (peer, is_certified): (SourceAddr, bool),
     ends: Ends,
 ) {
-    let first = FirstRequest::default();
+    let (first, bypass) = (FirstRequest::default(), Bypass::default());
+    let wire = TokioIo::new(bypass.beside(stream));
     let (parting, source, asked) = (ends.clone(), peer.clone(), first.clone());
     let service = service_fn(move |request: http::Request<Incoming>| {
         asked.has_come();
-        let version = request.version();
+        let (version, bypass) = (request.version(), bypass.clone());
         let (service, ends, source) = (service.clone(), parting.clone(), source.clone());
         async move {
             let mut request = request;
@@ -311,17 +314,17 @@ async fn serve(
             }
             // A stream of HTTP/2 keeps the room of this future for as long as its answer lasts.
             let answer = Box::pin(service.answer(request, source)).await?;
-            Ok::<_, Infallible>(ends.last(answer, version))
+            Ok::<_, Infallible>(ends.last(bypass.divert(answer), version))
         }
     });
     let mut builder = patience::server();
-    // Each event is a chunk, and the library would hand the system only sixteen at a time.
+    // Each event of a scheduler is a chunk, and the library would write only sixteen at a time.
     builder.http1().writev(false).max_buf_size(BUFFER_BYTES_MAX);
     builder
         .http2()
         .max_concurrent_streams(u32::from(STREAMS_MAX))
         .max_pending_accept_reset_streams(usize::from(STREAMS_MAX));
-    let connection = builder.serve_connection(TokioIo::new(stream), service);
+    let connection = builder.serve_connection(wire, service);
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,

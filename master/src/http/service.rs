@@ -1,6 +1,6 @@
 //! On which thread a request is answered (`../threads.rs`): gRPC by its paths, mutating
 //! calls where they come, everything else on the public threads. Must not know any other
-//! endpoint. Next: `server.rs`.
+//! endpoint. Next: `bypass.rs`.
 
 use std::convert::Infallible;
 use std::sync::Arc;

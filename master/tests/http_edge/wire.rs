@@ -1,10 +1,13 @@
 //! Answers byte by byte: some clients count chunks and records, or compare headers as a whole.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
 use crate::calls::{form_body, reservation, reserved_cpus, send};
+use crate::events;
 use crate::scheduler::{Stream, subscribe};
 use crate::support::{Agent, Cluster, client};
 
@@ -89,6 +92,34 @@ async fn one_record_is_one_chunk() {
     let _agent = Agent::register(&leader, "a1", "cpus:4;mem:64").await;
     for (wire, kind) in streams.iter_mut().zip(["OFFERS", "AGENT_ADDED"]) {
         assert_eq!(wire.record().await["type"], kind);
+    }
+}
+
+/// Events that happen together are printed together, for all who read them in the same way.
+#[tokio::test(flavor = "multi_thread")]
+async fn many_events_at_once_are_a_chunk_each_and_none_for_who_knows_no_chunks() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:8").await;
+    let (path, body) = ("/api/v1?holdfast_events=true&after=now", r#"{"type":"SUBSCRIBE"}"#);
+    let mut wire = Wire::post(&leader, path, &[("Content-Type", JSON)], body.as_bytes()).await;
+    wire.head().await;
+    let old = client().post(format!("http://{leader}{path}")).version(reqwest::Version::HTTP_10);
+    let mut old = Stream::of(old.header("Content-Type", JSON).body(body)).await;
+
+    let reserve = json!({"agent_id": {"value": agent.id.as_str()}, "type": "RESERVE",
+        "reserve": {"resources": [reserved_cpus("ads", 0.01)]}});
+    let url = format!("http://{leader}/api/v1/transaction");
+    let all = json!({"operations": vec![reserve; 200]});
+    assert_eq!(send(client().post(url).json(&all)).await.status, 202);
+    let kinds = ["OPERATION_UPDATED", "RESERVATION_UPDATED"];
+    let mut places = BTreeSet::new();
+    while places.len() < 600 {
+        let event = wire.record().await;
+        if kinds.iter().any(|kind| event["type"] == *kind) {
+            assert_eq!(events::next(&mut old, &kinds).await, event);
+            assert!(places.insert(event["place"].to_string()), "twice: {event}");
+        }
     }
 }
 

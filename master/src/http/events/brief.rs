@@ -29,8 +29,11 @@ pub(in super::super) struct Brief {
 pub(in super::super) fn last(app: &App, viewer: &Viewer<'_>, count: usize) -> Vec<Brief> {
     // An operation tells of the resources that it changes.
     let happenings = app.handle.happened_last(count * 2).into_iter();
-    let told = happenings
-        .map(|Happening { record, operation }| Told::new(record, operation, Resources::new()));
+    let told = happenings.map(|Happening { record, operation }| Told {
+        record,
+        operation,
+        allocated: Resources::new(),
+    });
     let seen = told.filter(|told| encode::event(told, viewer, Vocabulary::Full).is_some());
     let mut briefs: Vec<Brief> = seen.filter_map(|told| brief(&told)).collect();
     briefs.split_off(briefs.len().saturating_sub(count))

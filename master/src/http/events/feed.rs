@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use axum::body::Bytes;
 use parking_lot::{Mutex, RwLock};
 use resources::collection::Resources;
 use tokio::sync::watch;
@@ -15,19 +16,24 @@ use tokio::task::JoinSet;
 use super::super::error::Failure;
 use super::super::usage;
 use super::seats::Seats;
-use super::told::Told;
+use super::told::{Audience, Batch, Told};
+use crate::auth::Authorizer;
 use crate::history::{Event, Forgotten, Place};
 use crate::leader::{Handle, Happening, Piece};
 
-/// Rest between two pieces: a thousand streams that wake up for each event would do nothing else.
+/// Rest between two pieces: a stream that wakes up for each event would do nothing else.
 const REST: Duration = Duration::from_millis(5);
-
-/// And so much longer for each stream: a few times what it costs to wake one and write to it.
-const REST_EACH: Duration = Duration::from_micros(30);
-/// The newest events whose texts are kept: whoever is further behind prints them for itself.
-const TEXTS_MAX: usize = 4096;
-/// Events that a stream takes at a time.
-const SIP_EVENTS_MAX: usize = 64;
+/// A stream's rest after it has told something, for each stream there is: about twice what it
+/// costs to wake one and write to it.
+const REST_EACH: Duration = Duration::from_micros(50);
+/// Events that are printed together.
+const BATCH_EVENTS_MAX: usize = 32;
+/// The newest batches, whose texts are kept: whoever is further behind prints them for itself.
+const TEXTS_MAX: usize = 256;
+/// Bytes that a stream takes at a time; the last batch may go beyond.
+const SIP_BYTES_MAX: usize = 64 << 10;
+/// And batches.
+const SIP_BATCHES_MAX: usize = 32;
 
 /// The way to what is told.
 pub(in super::super) struct Feed {
@@ -77,6 +83,16 @@ pub(super) struct Live {
     _reading: JoinSet<()>,
 }
 
+/// What a stream takes from the window at a time.
+pub(super) struct Sip {
+    /// Of each batch the events that are for it, which may be none.
+    pub(super) texts: Vec<Bytes>,
+    /// Everything up to here is among them, or is not for it.
+    pub(super) upto: Place,
+    /// Whether nothing is known behind that.
+    pub(super) is_all: bool,
+}
+
 struct Shared {
     window: RwLock<Window>,
     /// Says that there is more in the window.
@@ -85,7 +101,8 @@ struct Shared {
 
 #[derive(Default)]
 struct Window {
-    told: VecDeque<(Place, Arc<Told>)>,
+    /// Each with its reach.
+    batches: VecDeque<((Place, Place), Batch)>,
     /// Everything between these two is in it. None before the first piece.
     reach: Option<(Place, Place)>,
 }
@@ -103,24 +120,41 @@ impl Live {
         self.shared.moved.subscribe()
     }
 
-    /// The next events behind a place. Where there are none yet, the place moves to the end of
-    /// what is known.
+    /// How long a stream lets events gather. Each rests by itself and then takes all there is:
+    /// woken together, the last one would wait for the rest and for all the others.
+    pub(super) fn rest(&self) -> Duration {
+        REST_EACH * u32::try_from(self.shared.moved.receiver_count()).unwrap_or(u32::MAX)
+    }
+
+    /// The next events behind a place.
     ///
     /// # Errors
     /// When the window has moved past it.
-    pub(super) fn after(&self, place: &mut Place) -> Result<Vec<Arc<Told>>, Forgotten> {
+    pub(super) fn after(
+        &self,
+        place: Place,
+        audience: &Audience,
+        authorizer: &Authorizer,
+    ) -> Result<Sip, Forgotten> {
         let window = self.shared.window.read();
-        let Some((since, upto)) = window.reach else { return Ok(Vec::new()) };
-        if *place < since {
+        let (since, upto) = window.reach.unwrap_or((place, place));
+        if place < since {
             return Err(Forgotten);
         }
-        let begin = window.told.partition_point(|(other, _)| other <= place);
-        let next = window.told.range(begin..).take(SIP_EVENTS_MAX);
-        let next: Vec<_> = next.map(|(_, told)| Arc::clone(told)).collect();
-        if next.is_empty() {
-            *place = upto.max(*place);
+        let begin = window.batches.partition_point(|((_, last), _)| *last <= place);
+        let (mut sip, mut bytes) = (Sip { texts: Vec::new(), upto: place, is_all: false }, 0);
+        for ((first, last), batch) in window.batches.range(begin..) {
+            if bytes >= SIP_BYTES_MAX || sip.texts.len() == SIP_BATCHES_MAX {
+                return Ok(sip);
+            }
+            let text = match place < *first {
+                true => batch.text(audience, authorizer),
+                false => batch.text_after(place, audience, authorizer),
+            };
+            (bytes, sip.upto) = (bytes + text.len(), *last);
+            sip.texts.push(text);
         }
-        Ok(next)
+        Ok(Sip { upto: upto.max(place), is_all: true, ..sip })
     }
 }
 
@@ -133,17 +167,18 @@ impl Shared {
     fn take_in(&self, handle: &Handle, piece: Piece) {
         let Piece { happenings, upto, since } = piece;
         let is_news = !happenings.is_empty();
-        let told: Vec<_> = tell(handle, happenings);
+        let mut told = tell(handle, happenings).into_iter();
         {
             let mut window = self.window.write();
-            for told in told {
-                window.told.push_back((told.record.place, told));
-                if let Some(older) = window.told.len().checked_sub(TEXTS_MAX + 1) {
-                    window.told[older].1.forget_texts();
+            while told.len() > 0 {
+                let batch = Batch::new(told.by_ref().take(BATCH_EVENTS_MAX).collect());
+                window.batches.push_back((batch.reach(), batch));
+                if let Some(older) = window.batches.len().checked_sub(TEXTS_MAX + 1) {
+                    window.batches[older].1.forget_texts();
                 }
             }
-            while window.told.front().is_some_and(|(place, _)| *place <= since) {
-                window.told.pop_front();
+            while window.batches.front().is_some_and(|((_, last), _)| *last <= since) {
+                window.batches.pop_front();
             }
             window.reach = Some((since, upto));
         }
@@ -167,8 +202,6 @@ async fn read(handle: Handle, shared: Arc<Shared>) {
                 let (upto, is_all) = (piece.upto, piece.upto == Place::behind(piece.upto.index));
                 shared.take_in(&handle, piece);
                 if is_all {
-                    let streams = u32::try_from(shared.moved.receiver_count()).unwrap_or(u32::MAX);
-                    tokio::time::sleep(REST_EACH * streams).await;
                     handle.applied_after(upto.index).await;
                 }
             }
@@ -185,7 +218,7 @@ async fn read(handle: Handle, shared: Arc<Shared>) {
 }
 
 /// Adds what a framework uses: a sum over many agents, for which an image of the state is taken.
-fn tell(handle: &Handle, happenings: Vec<Happening>) -> Vec<Arc<Told>> {
+fn tell(handle: &Handle, happenings: Vec<Happening>) -> Vec<Told> {
     let mut image = None;
     let mut used = |event: &Event| match event {
         Event::FrameworkUpdated(framework) if !framework.agents.is_empty() => {
@@ -195,7 +228,7 @@ fn tell(handle: &Handle, happenings: Vec<Happening>) -> Vec<Arc<Told>> {
     };
     let told = happenings.into_iter().map(|Happening { record, operation }| {
         let allocated = used(&record.event);
-        Arc::new(Told::new(record, operation, allocated))
+        Told { record, operation, allocated }
     });
     told.collect()
 }

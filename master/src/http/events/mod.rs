@@ -1,6 +1,6 @@
 //! SUBSCRIBE of the operator API (spec §5.4): the state, and from then on everything that changes
 //! it, as the log has it; for clients that ask, with events of ours, and from any place of the log
-//! on that is still kept. Reading order: this file, `told.rs` (an event and its texts),
+//! on that is still kept. Reading order: this file, `told.rs` (events and their texts),
 //! `encode.rs`, `brief.rs` (without a stream), `feed.rs` (one for all subscribers), `seats.rs`,
 //! `stream.rs`. Next: `../answers.rs`.
 
@@ -97,12 +97,11 @@ pub(super) async fn open(
         Begin::After(_) | Begin::Now => records::frame(media, &subscribed),
     };
     let opening = Opening {
-        first,
         from,
         audience,
         term,
         leadership: app.handle.leadership_changes(),
         config: Arc::clone(&app.config),
     };
-    Ok(stream::respond(&app.feed, opening))
+    Ok(stream::respond(&app.feed, first, opening))
 }

@@ -2,14 +2,12 @@
 //! heartbeat from time to time. It ends cleanly when this master leads no more, when a newer
 //! subscriber needs the seat, or when it has fallen too far behind. Next: `../answers.rs`.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use std::vec;
 
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::response::Response;
-use futures::stream;
+use futures::{FutureExt as _, StreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use resources::id::Term;
 use tokio::sync::watch;
@@ -17,17 +15,15 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::super::records;
 use super::encode::{self, HEARTBEAT_SECONDS};
-use super::feed::{Feed, Live};
+use super::feed::{Feed, Live, Sip};
 use super::seats::Seat;
-use super::told::{Audience, Told};
+use super::told::Audience;
 use crate::config::Config;
 use crate::history::Place;
 use crate::leader::Leadership;
 
 /// What a stream begins with.
 pub(super) struct Opening {
-    /// The record of SUBSCRIBED.
-    pub(super) first: Bytes,
     /// Everything behind this place is told.
     pub(super) from: Place,
     pub(super) audience: Audience,
@@ -37,26 +33,23 @@ pub(super) struct Opening {
     pub(super) config: Arc<Config>,
 }
 
-/// The answer that never ends by itself.
-pub(super) fn respond(feed: &Feed, opening: Opening) -> Response {
-    let media = opening.audience.media;
-    let subscriber = Subscriber::new(feed, opening);
-    let records = stream::unfold(subscriber, |mut subscriber| async move {
-        let record = subscriber.next().await?;
-        Some((Ok::<Bytes, Infallible>(record), subscriber))
+/// The answer that never ends by itself; `first` is the record of SUBSCRIBED.
+pub(super) fn respond(feed: &Feed, first: Bytes, opening: Opening) -> Response {
+    let Audience { media, framing, .. } = opening.audience;
+    let later = stream::unfold(Subscriber::new(feed, opening), |mut subscriber| async move {
+        Some((subscriber.next().await?, subscriber))
     });
-    let mut response = Response::new(Body::from_stream(records));
+    let pieces = stream::iter([framing.around(first)]).chain(later).flat_map(stream::iter);
+    let mut response = framing.answer(pieces);
     response.headers_mut().insert(CONTENT_TYPE, media.header());
     response
 }
 
 struct Subscriber {
-    /// The first record, until it is sent.
-    first: Option<Bytes>,
-    /// Events that are for it, or not, and come next.
-    next: vec::IntoIter<Arc<Told>>,
     /// Everything up to here was told, or was not for it.
     upto: Place,
+    /// Whether it has just been told all there is.
+    is_to_rest: bool,
     audience: Audience,
     config: Arc<Config>,
     live: Arc<Live>,
@@ -69,16 +62,15 @@ struct Subscriber {
 
 impl Subscriber {
     fn new(feed: &Feed, opening: Opening) -> Self {
-        let Opening { first, from, audience, term, leadership, config } = opening;
+        let Opening { from, audience, term, leadership, config } = opening;
         let live = feed.join(from);
         // The first one is due at once: clients wait for it.
         let period = Duration::from_secs(u64::from(HEARTBEAT_SECONDS));
         let mut heartbeat = tokio::time::interval_at(Instant::now(), period);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
-            first: Some(first),
-            next: Vec::new().into_iter(),
             upto: from,
+            is_to_rest: false,
             moves: live.moves(),
             seat: feed.seats.take(),
             audience,
@@ -90,47 +82,40 @@ impl Subscriber {
         }
     }
 
-    /// The next record; none when the stream ends.
-    async fn next(&mut self) -> Option<Bytes> {
-        if let Some(first) = self.first.take() {
-            return Some(first);
+    /// The pieces of the next records; none when the stream ends.
+    async fn next(&mut self) -> Option<Vec<Bytes>> {
+        if std::mem::take(&mut self.is_to_rest) {
+            tokio::time::sleep(self.live.rest()).await;
+            if self.heartbeat.tick().now_or_never().is_some() {
+                return Some(self.heartbeat());
+            }
         }
-        loop {
-            if let Some(record) = self.next_told() {
-                return Some(record);
-            }
-            if self.is_over() {
-                return None;
-            }
+        while !self.is_over() {
             self.moves.borrow_and_update();
-            let Ok(next) = self.live.after(&mut self.upto) else {
+            let sip = self.live.after(self.upto, &self.audience, &self.config.authorizer);
+            let Ok(Sip { texts, upto, is_all }) = sip else {
                 tracing::warn!(upto = %self.upto, "a subscriber does not keep up; its stream ends");
                 return None;
             };
-            self.next = next.into_iter();
-            if self.next.len() > 0 {
-                continue;
+            self.upto = upto;
+            if !texts.is_empty() {
+                self.is_to_rest = is_all;
+                return Some(texts);
             }
             // Each arm may be dropped: all of them only wait.
             tokio::select! {
                 _ = self.moves.changed() => {}
                 _ = self.leadership.changed() => {}
-                () = self.seat.is_over.cancelled() => return None,
+                () = self.seat.is_over.cancelled() => {}
                 _ = self.heartbeat.tick() => return Some(self.heartbeat()),
             }
         }
+        None
     }
 
-    fn next_told(&mut self) -> Option<Bytes> {
-        self.next.by_ref().find_map(|told| {
-            self.upto = told.record.place;
-            told.text(&self.audience, &self.config.authorizer)
-        })
-    }
-
-    fn heartbeat(&self) -> Bytes {
+    fn heartbeat(&self) -> Vec<Bytes> {
         let heartbeat = encode::heartbeat(self.upto, self.audience.vocabulary);
-        records::frame(self.audience.media, &heartbeat)
+        self.audience.framing.around(records::frame(self.audience.media, &heartbeat))
     }
 
     /// Whether this master leads in that term no more, or somebody else needs the seat.
