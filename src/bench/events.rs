@@ -13,6 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::calls::{CYCLE, Reservation};
 use super::figures::{milliseconds, quantile};
+use super::load::joined;
 use super::processor;
 use super::target::{Ground, Target};
 use super::wire::Connection;
@@ -26,6 +27,10 @@ const EVENTS_EACH: u32 = 3;
 const LAST_MAX: Duration = Duration::from_secs(30);
 /// One of so many subscribers looks at the time of each event; the others count.
 const LOOKS: usize = 16;
+/// Calls a second on one connection: so few that a slow answer does not slow the load down.
+const CALLS_EACH: u32 = 10;
+/// What a subscriber reads at a time.
+const READ_BYTES: usize = 96 << 10;
 /// What stands before the time of an event.
 const TIME: &[u8] = b"\"time\":{\"nanoseconds\":";
 
@@ -80,6 +85,8 @@ struct Ear {
 /// What came of it.
 struct Heard {
     events: u64,
+    /// Events a second that the load has really made.
+    rate: f64,
     lost: u64,
     /// Sorted.
     delays: Vec<Duration>,
@@ -94,6 +101,7 @@ impl Heard {
         let row = vec![
             subscribers.to_string(),
             self.events.to_string(),
+            format!("{:.0}", self.rate),
             format!("{half:.1}"),
             format!("{most:.1}"),
             format!("{worst:.1}"),
@@ -104,17 +112,18 @@ impl Heard {
             headers: vec![
                 "SUBSCRIBERS",
                 "EVENTS",
+                "EVENTS/S",
                 "P50 MS",
                 "P99 MS",
                 "WORST MS",
                 "LOST",
                 "SERVER US/EVENT",
             ],
-            narrow: 7,
+            narrow: 8,
             rows: vec![row],
-            json: json!({"subscribers": subscribers, "events": self.events, "p50_ms": half,
-                "p99_ms": most, "worst_ms": worst, "lost": self.lost,
-                "server_us_per_event": self.cost}),
+            json: json!({"subscribers": subscribers, "events": self.events,
+                "events_per_second": self.rate, "p50_ms": half, "p99_ms": most, "worst_ms": worst,
+                "lost": self.lost, "server_us_per_event": self.cost}),
         }
     }
 }
@@ -131,10 +140,15 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
         listening.spawn(listen(stream, Arc::clone(&ear), number % LOOKS == 0));
         ears.push(ear);
     }
-    let before = processor::spent_by(&ground.pids);
-    let expected = load(flags, &ground, &leader, &agents[0]).await? * u64::from(EVENTS_EACH);
+    let (before, begin) = (processor::spent_by(&ground.pids), Instant::now());
+    let events = load(flags, &ground, &leader, &agents[0]).await? * EVENTS_EACH;
+    let (rate, expected) = (f64::from(events) / begin.elapsed().as_secs_f64(), u64::from(events));
     if listening.try_join_next().is_some() {
-        return Err("a stream has ended: the term is over, or it fell too far behind".to_owned());
+        return Err(
+            "a stream has ended: the term is over, it fell too far behind, or the masters \
+                    allow fewer subscribers"
+                .to_owned(),
+        );
     }
     let missing = |ear: &Arc<Ear>| expected.saturating_sub(ear.events.load(Ordering::Relaxed));
     let deadline = Instant::now() + LAST_MAX;
@@ -151,6 +165,7 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
     let told = u32::try_from(told).unwrap_or(u32::MAX).max(1);
     Ok(Heard {
         events: expected,
+        rate,
         lost: ears.iter().map(missing).sum(),
         delays,
         cost: spent.map(|spent| spent.as_secs_f64() * 1e6 / f64::from(told)),
@@ -174,35 +189,43 @@ async fn subscribe(ground: &Ground, leader: &str) -> std::io::Result<TcpStream> 
     }
 }
 
-/// Counts events. Each record is a chunk: of most it is enough to know where the next one begins.
+/// Counts events until the stream ends. Each record is a chunk: of most it is enough to know where
+/// the next one begins.
 async fn listen(mut stream: TcpStream, ear: Arc<Ear>, looks: bool) {
-    let mut unread: Vec<u8> = Vec::with_capacity(64 << 10);
-    while matches!(stream.read_buf(&mut unread).await, Ok(1..)) {
-        let (now, mut begin) = (SystemTime::now(), 0);
-        let mut delays = Vec::new();
-        while let Some((chunk, end)) = next_chunk(&unread[begin..]) {
-            // Heartbeats and the first record tell nothing that happened.
-            if let Some(time) = time_of(chunk) {
-                ear.events.fetch_add(1, Ordering::Relaxed);
-                let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-                delays.push(now.saturating_sub(time));
+    let mut begun = Vec::new();
+    while stream.readable().await.is_ok() {
+        // Room that all share in turn stays in the processor's cache; a thousand would not.
+        let mut bytes = Vec::with_capacity(begun.len() + READ_BYTES);
+        bytes.append(&mut begun);
+        let Ok(1..) = stream.read_buf(&mut bytes).await else { return };
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let (mut unread, mut events, mut delays) = (bytes.as_slice(), 0, Vec::new());
+        while let Some((record, rest)) = next_chunk(unread) {
+            if record.is_empty() {
+                return;
             }
-            begin += end;
+            // Heartbeats and the first record tell nothing that happened, and end with a text.
+            events += u64::from(record.ends_with(b"}}"));
+            if looks {
+                delays.extend(time_of(record).map(|time| now.saturating_sub(time)));
+            }
+            unread = rest;
         }
-        unread.drain(..begin);
-        if looks {
-            ear.delays.lock().unwrap_or_else(PoisonError::into_inner).extend(delays);
-        }
+        begun.extend_from_slice(unread);
+        ear.delays.lock().unwrap_or_else(PoisonError::into_inner).extend(delays);
+        ear.events.fetch_add(events, Ordering::Relaxed);
     }
 }
 
-/// The first chunk, if all of it is there, and where the next one begins.
-fn next_chunk(bytes: &[u8]) -> Option<(&[u8], usize)> {
-    let line = bytes.iter().take(20).position(|byte| *byte == b'\n')?;
-    let length = std::str::from_utf8(bytes[..line].trim_ascii()).ok()?;
-    let (begin, length) = (line + 1, usize::from_str_radix(length, 16).ok()?);
-    let chunk = bytes.get(begin..begin + length)?;
-    (bytes.len() >= begin + length + 2).then_some((chunk, begin + length + 2))
+/// The first chunk, if all of it is there, and what follows it.
+fn next_chunk(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (mut length, mut rest) = (0_usize, bytes);
+    while let Some(digit) = char::from(*rest.first()?).to_digit(16) {
+        length = length.checked_mul(16)? + usize::try_from(digit).ok()?;
+        rest = &rest[1..];
+    }
+    let (chunk, rest) = rest.strip_prefix(b"\r\n")?.split_at_checked(length)?;
+    Some((chunk, rest.strip_prefix(b"\r\n")?))
 }
 
 /// When an event happened: the last thing that is said of it.
@@ -213,25 +236,38 @@ fn time_of(record: &[u8]) -> Option<Duration> {
 }
 
 /// Operations at a steady rate. Gives how many there were.
-async fn load(flags: &Flags, ground: &Ground, leader: &str, agent_id: &str) -> Result<u64, String> {
+async fn load(flags: &Flags, ground: &Ground, leader: &str, agent_id: &str) -> Result<u32, String> {
     let (label, principal) = (None, ground.principal.clone());
     let reservation = Reservation { agent_id: agent_id.to_owned(), label, principal };
     let calls = CYCLE.map(|verb| {
         ground.identity.post(leader, "/api/v1", None, &reservation.call(verb).to_string())
     });
-    let count = u64::from(flags.rate / EVENTS_EACH * flags.seconds).next_multiple_of(2);
-    let mut connection = Connection::open(leader).await.map_err(|error| error.to_string())?;
-    let mut pace = tokio::time::interval(Duration::from_secs(1) * EVENTS_EACH / flags.rate);
-    // What is late is made up for: the rate holds on the whole.
-    pace.set_missed_tick_behavior(MissedTickBehavior::Burst);
-    for (_, call) in (0..count).zip(calls.iter().cycle()) {
-        pace.tick().await;
-        let answer = connection.exchange(call).await.map_err(|error| error.to_string())?;
-        if answer.status != 202 {
-            return Err(answer.text());
-        }
+    let connections = (flags.rate / EVENTS_EACH).div_ceil(CALLS_EACH);
+    let all = flags.rate.saturating_mul(flags.seconds) / EVENTS_EACH;
+    let each = all.div_ceil(connections).next_multiple_of(2);
+    let (begin, gap) = (Instant::now(), Duration::from_secs(1) * EVENTS_EACH / flags.rate);
+    let mut calling = JoinSet::new();
+    for number in 0..connections {
+        let mut connection = Connection::open(leader).await.map_err(|error| error.to_string())?;
+        let mut pace = tokio::time::interval_at(begin + gap * number, gap * connections);
+        // What is late is made up for: the rate holds on the whole.
+        pace.set_missed_tick_behavior(MissedTickBehavior::Burst);
+        let calls = calls.clone();
+        calling.spawn(async move {
+            for (_, call) in (0..each).zip(calls.iter().cycle()) {
+                pace.tick().await;
+                let answer = connection.exchange(call).await.map_err(|error| error.to_string())?;
+                if answer.status != 202 {
+                    return Err(answer.text());
+                }
+            }
+            Ok(())
+        });
     }
-    Ok(count)
+    while let Some(ended) = calling.join_next().await {
+        joined(Some(ended))?;
+    }
+    Ok(each * connections)
 }
 
 #[cfg(test)]
@@ -242,10 +278,11 @@ mod tests {
     fn chunks_and_their_times() {
         let record = "{\"a\":1,\"time\":{\"nanoseconds\":1500000000}}";
         let stream = format!("{:x}\r\n{record}\r\n2\r\n{{}}", record.len());
-        let (chunk, end) = next_chunk(stream.as_bytes()).unwrap();
+        let (chunk, rest) = next_chunk(stream.as_bytes()).unwrap();
         assert_eq!(chunk, record.as_bytes());
         assert_eq!(time_of(chunk), Some(Duration::from_millis(1500)));
-        assert_eq!(next_chunk(&stream.as_bytes()[end..]), None, "its end is not there yet");
+        assert_eq!(next_chunk(rest), None, "its end is not there yet");
+        assert_eq!(next_chunk(b"0\r\n\r\n"), Some((&[][..], &[][..])), "the last one");
         assert_eq!(time_of(b"{}"), None);
     }
 }
