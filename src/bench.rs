@@ -22,6 +22,7 @@ mod reserve;
 mod stream;
 mod swarm;
 mod target;
+mod tasks;
 mod wire;
 
 use figures::Figures;

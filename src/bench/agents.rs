@@ -13,10 +13,11 @@ use chaos::cluster::{Cluster, Member};
 use chaos::process::Signal;
 use chaos::{observe, wait};
 
-use super::load::{self, Storm, Tasks};
+use super::load::{self, Storm};
 use super::meter::Meter;
 use super::offers::Decliners;
 use super::swarm::Swarm;
+use super::tasks::Tasks;
 use crate::exit::Failure;
 use crate::flags::Process;
 use crate::{cli, files, pages};
@@ -160,13 +161,18 @@ impl Bench {
         self.tell_cost(leader, &meter, sum, "reservation")?;
 
         let begin = Instant::now();
-        let (leader, mut tasks) = self.subscribe().await?;
+        let mut tasks = Tasks::subscribe(&self.client, masters).await?;
+        let leader = self.leader().await?;
         let meter = self.meter(leader)?;
-        tasks.launch(ids.len(), self.tasks).await?;
+        let ends = tasks.launch(ids.len(), self.tasks).await?;
         let sum = ids.len() * self.tasks;
         say(&format!("{sum} tasks run after {:.2} s", begin.elapsed().as_secs_f64()))?;
-        self.tell_cost(leader, &meter, sum, "task")?;
+        match ends {
+            0 => self.tell_cost(leader, &meter, sum, "task")?,
+            _ => say(&format!("terms that ended meanwhile: {ends}"))?,
+        }
         self.at_rest().await?;
+        let leader = self.leader().await?;
         self.read_state(leader).await?;
 
         self.change_leader(leader, &mut swarm, &ids).await?;
@@ -187,16 +193,6 @@ impl Bench {
         let offers = frameworks.decline(CYCLES * self.count).await?;
         say(&format!("{offers} offers to {} frameworks", self.frameworks))?;
         self.tell_cost(leader, &meter, offers, "offer")
-    }
-
-    /// A framework at whoever leads by now, on a machine that may be too busy for one leader.
-    async fn subscribe(&self) -> Result<(usize, Tasks), String> {
-        let waited = wait::until("a framework is subscribed", DEADLINE, async || {
-            let leader = self.leader().await?;
-            let address = &self.cluster.masters()[leader];
-            Tasks::subscribe(&self.client, address).await.map(|tasks| (leader, tasks))
-        });
-        waited.await.map_err(|error| format!("{error:#}"))
     }
 
     /// Kills the leader, and measures how all agents come back and an operator's calls meanwhile.

@@ -1,19 +1,15 @@
-//! What the emulated agents get: reservations by transactions of an operator, and tasks by a
-//! framework that takes every offer once. Next: `agents.rs`.
+//! What an operator does to the emulated agents: reservations by transactions, and calls through a
+//! change of leader. Next: `tasks.rs`.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use chaos::client::{Client, Outcome};
-use chaos::scheduler::{Subscribed, Subscription};
 use chaos::wait;
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use super::calls::{ROLE, Reservation, Verb};
 
@@ -26,18 +22,8 @@ static KEYS: AtomicU64 = AtomicU64::new(0);
 /// Transactions in flight.
 const IN_FLIGHT: usize = 8;
 
-/// Without an event for so long the tasks count as stuck.
+/// Without an answer or an event for so long the cluster counts as stuck.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
-
-/// Calls of the framework in flight.
-const CALLS: usize = 64;
-
-/// Tasks that are launched and not acknowledged: half of what a stream may have waiting.
-const TASKS_ON_THEIR_WAY: usize = 8_000;
-
-fn scalar(name: &str, value: f64) -> Value {
-    json!({"name": name, "type": "SCALAR", "scalar": {"value": value}})
-}
 
 /// A reservation under a label of its own.
 fn labelled(agent_id: &str, label: String) -> Reservation {
@@ -185,163 +171,4 @@ async fn reserve_on(
     }
     done.sort_unstable();
     Ok(done)
-}
-
-/// The framework of the tasks.
-pub(super) struct Tasks {
-    client: Client,
-    framework_id: String,
-    stream: Box<Subscription>,
-    permits: Arc<Semaphore>,
-}
-
-impl Tasks {
-    /// A framework at the leader.
-    pub(super) async fn subscribe(client: &Client, address: &str) -> Result<Self, String> {
-        let (framework_id, stream) = subscribe(client, address, ROLE, 3_600).await?;
-        let permits = Arc::new(Semaphore::new(CALLS));
-        Ok(Self { client: client.clone(), framework_id, stream, permits })
-    }
-
-    /// Starts `each` tasks on each of `agents` agents, and waits until all run and every word of
-    /// them is acknowledged. Offers wait while many tasks are on their way.
-    pub(super) async fn launch(&mut self, agents: usize, each: usize) -> Result<(), String> {
-        let mut progress = Progress::default();
-        let mut calls: JoinSet<Called> = JoinSet::new();
-        while progress.acknowledged < agents * each {
-            tokio::select! {
-                event = next(&mut self.stream) => {
-                    if let Some((called, acknowledge)) = progress.heard(&event?)? {
-                        self.send(&mut calls, called, acknowledge);
-                    }
-                }
-                Some(called) = calls.join_next() => match called {
-                    Ok(Called::Acknowledge) => progress.acknowledged += 1,
-                    Ok(Called::Other) => {}
-                    Err(error) => return Err(error.to_string()),
-                },
-            }
-            while progress.launched < progress.acknowledged + TASKS_ON_THEIR_WAY
-                && let Some(offer) = progress.offers.pop_front()
-            {
-                let agent_id = offer["agent_id"]["value"].as_str().unwrap_or_default().to_owned();
-                let tasks = if progress.done.insert(agent_id.clone()) { each } else { 0 };
-                progress.launched += tasks;
-                self.send(&mut calls, Called::Other, accept(&offer, &agent_id, tasks));
-            }
-        }
-        Ok(())
-    }
-
-    fn send(&self, calls: &mut JoinSet<Called>, called: Called, mut call: Value) {
-        call["framework_id"] = json!({"value": self.framework_id});
-        let (client, permits) = (self.client.clone(), Arc::clone(&self.permits));
-        let (address, stream_id) = (self.stream.address.clone(), self.stream.stream_id.clone());
-        calls.spawn(async move {
-            // Never closed.
-            let _permit = permits.acquire().await;
-            // One that is not answered is seen by what does not follow.
-            let _outcome = client.schedule(&address, &stream_id, &call).await;
-            called
-        });
-    }
-}
-
-/// Which call came to its end.
-#[derive(Debug, Clone, Copy)]
-enum Called {
-    /// The first acknowledgement of a task.
-    Acknowledge,
-    Other,
-}
-
-/// How far the launching is.
-#[derive(Debug, Default)]
-struct Progress {
-    offers: VecDeque<Value>,
-    /// Agents that have their tasks, or will.
-    done: BTreeSet<String>,
-    running: BTreeSet<String>,
-    launched: usize,
-    acknowledged: usize,
-}
-
-impl Progress {
-    /// Takes an event; gives the acknowledgement that it asks for.
-    fn heard(&mut self, event: &Value) -> Result<Option<(Called, Value)>, String> {
-        match event["type"].as_str().unwrap_or_default() {
-            "OFFERS" => {
-                let offers = event["offers"]["offers"].as_array().into_iter().flatten();
-                // Of tens of thousands that wait, no more than what an ACCEPT names.
-                let names =
-                    |offer: &Value| json!({"id": offer["id"], "agent_id": offer["agent_id"]});
-                self.offers.extend(offers.map(names));
-                Ok(None)
-            }
-            "UPDATE" => {
-                let status = &event["update"]["status"];
-                if status["state"] != "TASK_RUNNING" {
-                    return Err(format!("a task does not run: {status}"));
-                }
-                let is_new = self.running.insert(status["task_id"]["value"].to_string());
-                let body = json!({"agent_id": status["agent_id"],
-                    "task_id": status["task_id"], "uuid": status["uuid"]});
-                let call = json!({"type": "ACKNOWLEDGE", "acknowledge": body});
-                Ok(Some((if is_new { Called::Acknowledge } else { Called::Other }, call)))
-            }
-            _ => Ok(None),
-        }
-    }
-}
-
-/// A new framework: its id and its stream.
-pub(super) async fn subscribe(
-    client: &Client,
-    address: &str,
-    role: &str,
-    failover_seconds: u32,
-) -> Result<(String, Box<Subscription>), String> {
-    let call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": {
-        "user": "root", "name": "bench", "principal": ROLE, "roles": [role],
-        "checkpoint": true, "failover_timeout": failover_seconds,
-        "capabilities": [{"type": "MULTI_ROLE"}, {"type": "RESERVATION_REFINEMENT"},
-            {"type": "PARTITION_AWARE"}]}}});
-    let mut stream = match client.subscribe(address, &call).await {
-        Subscribed::Open(stream) => stream,
-        other => return Err(format!("SUBSCRIBE: {other:?}")),
-    };
-    let event = next(&mut stream).await?;
-    let id = event["subscribed"]["framework_id"]["value"].as_str();
-    let framework_id = id.ok_or_else(|| format!("SUBSCRIBE: {event}"))?.to_owned();
-    Ok((framework_id, stream))
-}
-
-pub(super) async fn next(stream: &mut Subscription) -> Result<Value, String> {
-    match timeout(SILENCE_MAX, stream.next()).await {
-        Ok(Ok(Some(event))) => Ok(event),
-        Ok(Ok(None)) => Err("the stream of the framework ended".to_owned()),
-        Ok(Err(error)) => Err(format!("{error:#}")),
-        Err(_) => Err(format!("no event for {} s", SILENCE_MAX.as_secs())),
-    }
-}
-
-/// ACCEPT with so many tasks; with none it gives the offer back for good.
-fn accept(offer: &Value, agent_id: &str, tasks: usize) -> Value {
-    let tasks: Vec<Value> = (0..tasks)
-        .map(|number| {
-            json!({
-                "name": "t",
-                "task_id": {"value": format!("{agent_id}-{number}")},
-                "agent_id": {"value": agent_id},
-                "resources": [scalar("cpus", 0.1), scalar("mem", 32.0)],
-                "command": {"value": "sleep 86400"},
-            })
-        })
-        .collect();
-    let operations = match tasks.is_empty() {
-        true => json!([]),
-        false => json!([{"type": "LAUNCH", "launch": {"task_infos": tasks}}]),
-    };
-    json!({"type": "ACCEPT", "accept": {"offer_ids": [offer["id"]], "operations": operations,
-        "filters": {"refuse_seconds": 86_400.0}}})
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::load;
+use super::{load, tasks};
 
 /// The frameworks. The masters remove them when this is dropped.
 pub(super) struct Decliners {
@@ -24,11 +24,11 @@ impl Decliners {
         let (mut frameworks, (tell, declined)) = (JoinSet::new(), mpsc::channel(1));
         for number in 0..count {
             let role = format!("decliner-{number}");
-            let (id, mut stream) = load::subscribe(client, address, &role, 0).await?;
+            let (id, mut stream) = tasks::subscribe(client, address, (&role, None), 0).await?;
             let (client, tell) = (client.clone(), tell.clone());
             frameworks.spawn(async move {
                 loop {
-                    let event = load::next(&mut stream).await?;
+                    let event = tasks::next(&mut stream).await?;
                     let Some(offers) = event["offers"]["offers"].as_array() else { continue };
                     tell.send(offers.len()).await.map_err(|error| error.to_string())?;
                     // One that is not answered is seen by what does not follow.

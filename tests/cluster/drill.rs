@@ -246,3 +246,23 @@ async fn s02_a_herd_of_agents_comes_back_without_a_log_entry() {
         assert!(numbers.contains(line), "{line}: {numbers}");
     }
 }
+
+#[tokio::test]
+async fn the_framework_of_the_bench_follows_the_leader() {
+    let dev = Dev::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
+    let (dir, masters) = (dev.dir(), dev.cluster.masters().join(","));
+    let mut bench = command(&["bench", "agents", "--count=20", "--reservations=0", "--tasks=20"]);
+    bench.arg("--dir").arg(dir).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let bench = bench.spawn().unwrap();
+    wait::until("the framework is there", DEADLINE, async || {
+        let all = dev.client.get(&dev.leader_address().await, "/frameworks").await?;
+        all["frameworks"].get(0).map(drop).ok_or_else(|| all.to_string())
+    })
+    .await
+    .unwrap();
+    assert_success(&holdfast(&["--master", &masters, "server", "transfer-leader"]));
+    let output = bench.wait_with_output().unwrap();
+    let numbers = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{numbers}{}", errors(&output));
+    assert!(numbers.contains("400 tasks run"), "{numbers}");
+}
