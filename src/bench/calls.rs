@@ -67,7 +67,18 @@ impl Reservation {
             "resources": self.resources()}})
     }
 
-    /// The same as a member of a transaction.
+    /// The path and the body that do it so many times: more than once in a transaction.
+    pub(super) fn request(&self, verb: Verb, batch: u16) -> (&'static str, Value) {
+        match batch {
+            1 => ("/api/v1", self.call(verb)),
+            _ => {
+                let operations = vec![self.member(verb); batch.into()];
+                ("/api/v1/transaction", json!({"operations": operations}))
+            }
+        }
+    }
+
+    /// The call as a member of a transaction.
     pub(super) fn member(&self, verb: Verb) -> Value {
         let [kind, member, ..] = verb.names();
         json!({"agent_id": {"value": self.agent_id}, "type": kind,

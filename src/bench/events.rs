@@ -57,17 +57,27 @@ struct Flags {
     /// Events a second
     #[arg(long, value_name = "N", default_value = "1000")]
     rate: u32,
+    /// Operations in one call, each with three events: with more than one, each call is a
+    /// transaction, and less of a small machine goes into making the events
+    #[arg(long, value_name = "N", default_value = "1")]
+    batch: u16,
     /// How long they come
     #[arg(long, value_name = "S", default_value = "10")]
     seconds: u32,
 }
 
+impl Flags {
+    fn events_of_a_call(&self) -> u32 {
+        EVENTS_EACH * u32::from(self.batch)
+    }
+}
+
 /// Runs the bench.
 pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (flags, _) = BENCH.parse::<Flags>(argv)?;
-    if flags.subscribers == 0 || flags.rate < EVENTS_EACH {
-        let text = format!("bench events: --subscribers is at least 1, --rate {EVENTS_EACH}");
-        return Err(Failure::Usage(text));
+    if flags.subscribers == 0 || flags.batch == 0 || flags.rate < flags.events_of_a_call() {
+        let text = "bench events: --subscribers and --batch are at least 1, --rate 3 times --batch";
+        return Err(Failure::Usage(text.to_owned()));
     }
     let refused = |error: String| Failure::Refused(format!("bench events: {error}"));
     let heard = measure(&flags).await.map_err(refused)?;
@@ -141,7 +151,7 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
         ears.push(ear);
     }
     let (before, begin) = (processor::spent_by(&ground.pids), Instant::now());
-    let events = load(flags, &ground, &leader, &agents[0]).await? * EVENTS_EACH;
+    let events = load(flags, &ground, &leader, &agents[0]).await?;
     let (rate, expected) = (f64::from(events) / begin.elapsed().as_secs_f64(), u64::from(events));
     if listening.try_join_next().is_some() {
         return Err(
@@ -235,17 +245,19 @@ fn time_of(record: &[u8]) -> Option<Duration> {
     std::str::from_utf8(digits).ok()?.parse().ok().map(Duration::from_nanos)
 }
 
-/// Operations at a steady rate. Gives how many there were.
+/// Calls at a steady rate. Gives how many events they have made.
 async fn load(flags: &Flags, ground: &Ground, leader: &str, agent_id: &str) -> Result<u32, String> {
     let (label, principal) = (None, ground.principal.clone());
     let reservation = Reservation { agent_id: agent_id.to_owned(), label, principal };
     let calls = CYCLE.map(|verb| {
-        ground.identity.post(leader, "/api/v1", None, &reservation.call(verb).to_string())
+        let (path, body) = reservation.request(verb, flags.batch);
+        ground.identity.post(leader, path, None, &body.to_string())
     });
-    let connections = (flags.rate / EVENTS_EACH).div_ceil(CALLS_EACH);
-    let all = flags.rate.saturating_mul(flags.seconds) / EVENTS_EACH;
+    let events = flags.events_of_a_call();
+    let connections = (flags.rate / events).div_ceil(CALLS_EACH);
+    let all = flags.rate.saturating_mul(flags.seconds) / events;
     let each = all.div_ceil(connections).next_multiple_of(2);
-    let (begin, gap) = (Instant::now(), Duration::from_secs(1) * EVENTS_EACH / flags.rate);
+    let (begin, gap) = (Instant::now(), Duration::from_secs(1) * events / flags.rate);
     let mut calling = JoinSet::new();
     for number in 0..connections {
         let mut connection = Connection::open(leader).await.map_err(|error| error.to_string())?;
@@ -267,7 +279,7 @@ async fn load(flags: &Flags, ground: &Ground, leader: &str, agent_id: &str) -> R
     while let Some(ended) = calling.join_next().await {
         joined(Some(ended))?;
     }
-    Ok(each * connections)
+    Ok(each * connections * events)
 }
 
 #[cfg(test)]

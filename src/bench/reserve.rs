@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::calls::{self, CYCLE, Reservation, Verb};
 use super::drive::{self, Client};
@@ -135,11 +135,6 @@ async fn measure_once(
 
 fn request(reservation: &Reservation, verb: Verb, flags: &Flags) -> (String, Value) {
     let query = if flags.checkpointed { "?wait=checkpointed&timeout=10s" } else { "" };
-    match flags.batch {
-        1 => (format!("/api/v1{query}"), reservation.call(verb)),
-        batch => {
-            let operations = vec![reservation.member(verb); batch.into()];
-            (format!("/api/v1/transaction{query}"), json!({"operations": operations}))
-        }
-    }
+    let (path, body) = reservation.request(verb, flags.batch);
+    (format!("{path}{query}"), body)
 }

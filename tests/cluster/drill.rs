@@ -209,9 +209,12 @@ async fn benches_of_calls_leave_everything_as_it_was() {
         }
         assert_eq!(runs.as_array().unwrap().len(), 1 + usize::from(arguments.contains("1,4")));
     }
-    let heard = measured("events --seconds 1 --subscribers 20 --rate 120");
-    assert!(heard["events"] == 120 && heard["lost"] == 0, "{heard}");
-    assert!(heard["p99_ms"].as_f64() > Some(0.0), "no event had a time: {heard}");
+    for batch in [1, 5] {
+        let heard =
+            measured(&format!("events --seconds 1 --subscribers 9 --rate 120 --batch {batch}"));
+        assert!(heard["events"] == 120 && heard["lost"] == 0, "{heard}");
+        assert!(heard["p99_ms"].as_f64() > Some(0.0), "no event had a time: {heard}");
+    }
     let runs = measured("failover --rounds 1");
     let ways: Vec<&Value> = runs.as_array().unwrap().iter().map(|run| &run["leader_is"]).collect();
     assert_eq!(ways, ["killed", "frozen", "stopped", "transferred"]);
