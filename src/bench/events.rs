@@ -75,8 +75,10 @@ impl Flags {
 /// Runs the bench.
 pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (flags, _) = BENCH.parse::<Flags>(argv)?;
-    if flags.subscribers == 0 || flags.batch == 0 || flags.rate < flags.events_of_a_call() {
-        let text = "bench events: --subscribers and --batch are at least 1, --rate 3 times --batch";
+    let is_nothing = flags.subscribers == 0 || flags.batch == 0 || flags.seconds == 0;
+    if is_nothing || flags.rate < flags.events_of_a_call() {
+        let text = "bench events: --subscribers, --batch and --seconds are at least 1, and --rate \
+                    three times --batch";
         return Err(Failure::Usage(text.to_owned()));
     }
     let refused = |error: String| Failure::Refused(format!("bench events: {error}"));
@@ -152,7 +154,10 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
     }
     let (before, begin) = (processor::spent_by(&ground.pids), Instant::now());
     let events = load(flags, &ground, &leader, &agents[0]).await?;
-    let (rate, expected) = (f64::from(events) / begin.elapsed().as_secs_f64(), u64::from(events));
+    // The last call has its share of the time too, however soon it is answered.
+    let planned = f64::from(events) / f64::from(flags.rate);
+    let rate = f64::from(events) / begin.elapsed().as_secs_f64().max(planned);
+    let expected = u64::from(events);
     if listening.try_join_next().is_some() {
         return Err(
             "a stream has ended: the term is over, it fell too far behind, or the masters \
