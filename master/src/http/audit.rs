@@ -195,9 +195,10 @@ impl Entry {
             before: operations.iter().flat_map(|(_, what)| texts(what.consumed())).collect(),
             after: operations.iter().flat_map(|(_, what)| texts(what.converted())).collect(),
             outcome: if is_refused { "refused" } else { "accepted" },
-            detail: match is_refused || !operations.is_empty() {
-                true => response.to_string(),
-                false => command.kind.to_string(),
+            detail: match (operations.is_empty(), is_refused) {
+                (false, _) => response.to_string(),
+                (true, false) => command.kind.to_string(),
+                (true, true) => format!("{}: {response}", command.kind),
             },
             times: 1,
         }

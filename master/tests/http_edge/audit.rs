@@ -149,4 +149,6 @@ async fn a_command_has_one_name_and_its_agent_however_it_ends() {
     let refused = trail.as_array().unwrap().iter().filter(|entry| entry["outcome"] == "refused");
     let calls: Vec<_> = refused.map(|entry| entry["call"].clone()).collect();
     assert_eq!(calls, ["MARK_GONE", "DEACTIVATE"], "each once, and no read");
+    let detail = noted(&leader, "MARK_GONE", "refused").await["detail"].to_string();
+    assert!(detail.contains("gone c-S9: rejected"), "what was asked, and why not: {detail}");
 }
