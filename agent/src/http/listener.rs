@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use edge::line;
-use edge::patience::{self, FirstRequest, HEAD_TIME_MAX};
+use edge::patience::{self, Conduct, HEAD_TIME_MAX};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -115,12 +115,15 @@ async fn converse(
     server: Arc<Server>,
     watcher: Watcher,
 ) {
-    let first = FirstRequest::default();
-    let asked = first.clone();
+    let conduct = Conduct::default();
+    let seen = conduct.clone();
     let service = service_fn(move |request: axum::http::Request<Incoming>| {
-        asked.has_come();
-        let server = Arc::clone(&server);
-        async move { Ok::<_, Infallible>(answer(&server, request.map(Body::new)).await) }
+        seen.has_asked();
+        let (server, seen, version) = (Arc::clone(&server), seen.clone(), request.version());
+        async move {
+            let answer = answer(&server, request.map(Body::new)).await;
+            Ok::<_, Infallible>(seen.watch(answer, version))
+        }
     });
     let mut builder = patience::server();
     if client == Client::Executor {
@@ -129,7 +132,7 @@ async fn converse(
     let connection = builder.serve_connection(TokioIo::new(stream), service).into_owned();
     let ended = tokio::select! {
         ended = watcher.watch(connection) => ended,
-        () = first.is_late() => Err("nothing was asked in time".into()),
+        why = conduct.is_too_slow() => Err(why.into()),
     };
     if let Err(error) = ended {
         debug!(%error, "connection ended");

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use axum::response::Response;
 use edge::line;
-use edge::patience::{self, FirstRequest, HEAD_TIME_MAX};
+use edge::patience::{self, Conduct, HEAD_TIME_MAX};
 use http::header::CONNECTION;
 use http::{HeaderValue, Version};
 use hyper::body::Incoming;
@@ -300,12 +300,12 @@ async fn serve(
     (peer, is_certified): (SourceAddr, bool),
     ends: Ends,
 ) {
-    let (first, bypass) = (FirstRequest::default(), Bypass::default());
+    let (conduct, bypass) = (Conduct::default(), Bypass::default());
     let wire = TokioIo::new(bypass.beside(stream));
-    let (parting, source, asked) = (ends.clone(), peer.clone(), first.clone());
+    let (parting, source, seen) = (ends.clone(), peer.clone(), conduct.clone());
     let service = service_fn(move |request: http::Request<Incoming>| {
-        asked.has_come();
-        let (version, bypass) = (request.version(), bypass.clone());
+        seen.has_asked();
+        let (version, bypass, seen) = (request.version(), bypass.clone(), seen.clone());
         let (service, ends, source) = (service.clone(), parting.clone(), source.clone());
         async move {
             let mut request = request;
@@ -314,7 +314,7 @@ async fn serve(
             }
             // A stream of HTTP/2 keeps the room of this future for as long as its answer lasts.
             let answer = Box::pin(service.answer(request, source)).await?;
-            Ok::<_, Infallible>(ends.last(bypass.divert(answer), version))
+            Ok::<_, Infallible>(ends.last(seen.watch(bypass.divert(answer), version), version))
         }
     });
     let mut builder = patience::server();
@@ -328,7 +328,7 @@ async fn serve(
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = first.is_late() => Err("nothing was asked in time".into()),
+        why = conduct.is_too_slow() => Err(why.into()),
         () = ends.stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
