@@ -13,7 +13,7 @@ mod viewer;
 pub use acls::{Acls, InvalidAcls};
 pub use action::{Action, ObjectKind};
 pub use authn::{Authenticator, Realm, Required, Unauthenticated};
-pub use authz::{Authorizer, Forbidden};
+pub use authz::{Authorizer, Forbidden, InForce};
 pub use credentials::{Credentials, InvalidCredentials};
 pub use hashes::hash;
 pub use viewer::Viewer;

@@ -5,6 +5,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::calls::{Answer, reservation, send};
+use crate::events;
+use crate::scheduler::Stream;
 use crate::support::{Agent, Cluster, client, until};
 
 const FLAGS: &str = r#"{
@@ -105,5 +107,53 @@ async fn lists_hold_on_every_master() {
             send(flags).await.status == 403
         })
         .await;
+    }
+}
+
+/// Streams that are open, and texts that were printed for others, follow each change of the lists.
+#[tokio::test(flavor = "multi_thread")]
+async fn events_are_told_by_the_lists_of_the_moment() {
+    let guarded = Guarded::new();
+    let [credentials, _, authenticate] = &guarded.flags;
+    let cluster = Cluster::start(1, 1, &[credentials, authenticate]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register_as(&leader, Some(("agent", "agent")), "a1", "cpus:8").await;
+    let subscribe = async |by: &str, after: &str| {
+        let query = format!("?holdfast_events=true&after={after}");
+        Stream::of(events::request(&leader, &query).basic_auth(by, Some(by))).await
+    };
+    // Lets only this one see the role `ads`; then reserves for it, and for `web`.
+    let show_to = async |name: &str| {
+        let lists = json!({
+            "view_roles": [{"principals": {"values": [name]}, "roles": {"type": "ANY"}},
+                {"principals": {"type": "ANY"}, "roles": {"values": ["web"]}},
+                {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}],
+            "manage_acls": [{"principals": {"values": ["ops"]}, "acls": {"type": "ANY"}}]});
+        assert_eq!(ask(&leader, Method::PUT, "/api/v1/acls", "ops", &lists).await.status, 200);
+        for role in ["\"ads\"", "\"web\""] {
+            let call = reservation(&agent, 1.0).to_string().replace("\"ads\"", role);
+            let call: Value = serde_json::from_str(&call).unwrap();
+            assert_eq!(ask(&leader, Method::POST, "/api/v1", "ops", &call).await.status, 202);
+        }
+    };
+    let hears_of_ads = async |stream: &mut Stream| {
+        let mut heard = String::new();
+        while !heard.contains("\"web\"") {
+            heard += &events::next(stream, &["RESERVATION_UPDATED"]).await.to_string();
+        }
+        heard.contains("\"ads\"")
+    };
+
+    let (mut ops, mut other) = (subscribe("ops", "now").await, subscribe("other", "now").await);
+    let begin = other.event().await.unwrap()["place"].as_str().unwrap().to_owned();
+    show_to("ops").await;
+    assert_eq!((hears_of_ads(&mut ops).await, hears_of_ads(&mut other).await), (true, false));
+    show_to("other").await;
+    assert_eq!((hears_of_ads(&mut ops).await, hears_of_ads(&mut other).await), (false, true));
+    for (by, may) in [("ops", false), ("other", true)] {
+        let mut again = subscribe(by, &begin).await;
+        assert_eq!(again.event().await.unwrap()["type"], "SUBSCRIBED");
+        assert_eq!(again.event().await.unwrap()["type"], "HEARTBEAT", "at once, and before all");
+        assert_eq!(hears_of_ads(&mut again).await, may, "{by}, from the beginning");
     }
 }

@@ -17,15 +17,11 @@ use super::super::error::Failure;
 use super::super::usage;
 use super::seats::Seats;
 use super::told::{Audience, Batch, Told};
-use crate::auth::Authorizer;
 use crate::history::{Event, Forgotten, Place};
 use crate::leader::{Handle, Happening, Piece};
 
 /// Rest between two pieces: a stream that wakes up for each event would do nothing else.
 const REST: Duration = Duration::from_millis(5);
-/// A stream's rest after it has told something, for each stream there is: about twice what it
-/// costs to wake one and write to it.
-const REST_EACH: Duration = Duration::from_micros(50);
 /// Events that are printed together.
 const BATCH_EVENTS_MAX: usize = 32;
 /// The newest batches, whose texts are kept: whoever is further behind prints them for itself.
@@ -120,22 +116,11 @@ impl Live {
         self.shared.moved.subscribe()
     }
 
-    /// How long a stream lets events gather. Each rests by itself and then takes all there is:
-    /// woken together, the last one would wait for the rest and for all the others.
-    pub(super) fn rest(&self) -> Duration {
-        REST_EACH * u32::try_from(self.shared.moved.receiver_count()).unwrap_or(u32::MAX)
-    }
-
     /// The next events behind a place.
     ///
     /// # Errors
     /// When the window has moved past it.
-    pub(super) fn after(
-        &self,
-        place: Place,
-        audience: &Audience,
-        authorizer: &Authorizer,
-    ) -> Result<Sip, Forgotten> {
+    pub(super) fn after(&self, place: Place, audience: &Audience) -> Result<Sip, Forgotten> {
         let window = self.shared.window.read();
         let (since, upto) = window.reach.unwrap_or((place, place));
         if place < since {
@@ -148,8 +133,8 @@ impl Live {
                 return Ok(sip);
             }
             let text = match place < *first {
-                true => batch.text(audience, authorizer),
-                false => batch.text_after(place, audience, authorizer),
+                true => batch.text(audience),
+                false => batch.text_after(place, audience),
             };
             (bytes, sip.upto) = (bytes + text.len(), *last);
             sip.texts.push(text);

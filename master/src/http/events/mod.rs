@@ -16,6 +16,7 @@ use std::sync::Arc;
 use axum::response::Response;
 use edge::media::Media;
 
+use super::bypass::Framing;
 use super::error::Failure;
 use super::incoming::Incoming;
 use super::offers::Offers;
@@ -26,7 +27,7 @@ use crate::leader::{Consistency, Leadership};
 pub(super) use self::brief::{Brief, last};
 pub(super) use self::feed::Feed;
 use self::stream::Opening;
-use self::told::{Audience, Vocabulary};
+use self::told::{Listener, Vocabulary};
 
 /// What a client asks beside the call.
 struct Asked {
@@ -83,7 +84,7 @@ pub(super) async fn open(
     let Leadership::Leading { term } = view.leadership else {
         return Err(app.not_here(incoming));
     };
-    let audience = Audience::new(&app.config.authorizer, media, vocabulary, incoming);
+    let (framing, principal) = (Framing::of(incoming.head.version), incoming.principal.clone());
     let from = match begin {
         Begin::State | Begin::Now => Place::behind(view.applied),
         Begin::After(place) => app.feed.admit(place)?,
@@ -98,7 +99,7 @@ pub(super) async fn open(
     };
     let opening = Opening {
         from,
-        audience,
+        listener: Listener { media, vocabulary, framing, principal },
         term,
         leadership: app.handle.leadership_changes(),
         config: Arc::clone(&app.config),

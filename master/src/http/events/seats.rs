@@ -44,6 +44,13 @@ impl Seats {
     }
 }
 
+impl Seat {
+    /// How many seats are taken.
+    pub(super) fn among(&self) -> usize {
+        self.seats.taken.lock().by_number.len()
+    }
+}
+
 impl Drop for Seat {
     fn drop(&mut self) {
         self.seats.taken.lock().by_number.remove(&self.number);
@@ -61,6 +68,7 @@ mod tests {
         assert!(!first.is_over.is_cancelled());
         let third = seats.take();
         assert!(first.is_over.is_cancelled() && !second.is_over.is_cancelled());
+        assert_eq!(third.among(), 2, "who has lost a seat does not count, whether it knows or not");
         drop((first, second));
         let _fourth = seats.take();
         assert!(!third.is_over.is_cancelled(), "a free seat is taken first");

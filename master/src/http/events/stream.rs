@@ -7,26 +7,31 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::response::Response;
-use futures::{FutureExt as _, StreamExt as _, stream};
+use futures::{StreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use resources::id::Term;
 use tokio::sync::watch;
-use tokio::time::{Instant, Interval, MissedTickBehavior};
+use tokio::time::Instant;
 
 use super::super::records;
 use super::encode::{self, HEARTBEAT_SECONDS};
 use super::feed::{Feed, Live, Sip};
 use super::seats::Seat;
-use super::told::Audience;
+use super::told::Listener;
 use crate::config::Config;
 use crate::history::Place;
 use crate::leader::Leadership;
+
+/// A stream's rest after it has told all, for each stream there is: about twice what it costs to
+/// wake one and write to it. Each rests by itself and then takes what has gathered: woken together,
+/// the last one would wait for the rest and for all the others.
+const REST_EACH: Duration = Duration::from_micros(50);
 
 /// What a stream begins with.
 pub(super) struct Opening {
     /// Everything behind this place is told.
     pub(super) from: Place,
-    pub(super) audience: Audience,
+    pub(super) listener: Listener,
     /// The term of this master that the stream belongs to.
     pub(super) term: Term,
     pub(super) leadership: watch::Receiver<Leadership>,
@@ -35,7 +40,7 @@ pub(super) struct Opening {
 
 /// The answer that never ends by itself; `first` is the record of SUBSCRIBED.
 pub(super) fn respond(feed: &Feed, first: Bytes, opening: Opening) -> Response {
-    let Audience { media, framing, .. } = opening.audience;
+    let Listener { media, framing, .. } = opening.listener;
     let later = stream::unfold(Subscriber::new(feed, opening), |mut subscriber| async move {
         Some((subscriber.next().await?, subscriber))
     });
@@ -50,11 +55,11 @@ struct Subscriber {
     upto: Place,
     /// Whether it has just been told all there is.
     is_to_rest: bool,
-    audience: Audience,
+    listener: Listener,
     config: Arc<Config>,
     live: Arc<Live>,
     moves: watch::Receiver<()>,
-    heartbeat: Interval,
+    heartbeat_due: Instant,
     term: Term,
     leadership: watch::Receiver<Leadership>,
     seat: Seat,
@@ -62,21 +67,18 @@ struct Subscriber {
 
 impl Subscriber {
     fn new(feed: &Feed, opening: Opening) -> Self {
-        let Opening { from, audience, term, leadership, config } = opening;
+        let Opening { from, listener, term, leadership, config } = opening;
         let live = feed.join(from);
-        // The first one is due at once: clients wait for it.
-        let period = Duration::from_secs(u64::from(HEARTBEAT_SECONDS));
-        let mut heartbeat = tokio::time::interval_at(Instant::now(), period);
-        heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             upto: from,
             is_to_rest: false,
             moves: live.moves(),
             seat: feed.seats.take(),
-            audience,
+            listener,
             config,
             live,
-            heartbeat,
+            // The first one at once: clients wait for it.
+            heartbeat_due: Instant::now(),
             term,
             leadership,
         }
@@ -85,14 +87,15 @@ impl Subscriber {
     /// The pieces of the next records; none when the stream ends.
     async fn next(&mut self) -> Option<Vec<Bytes>> {
         if std::mem::take(&mut self.is_to_rest) {
-            tokio::time::sleep(self.live.rest()).await;
-            if self.heartbeat.tick().now_or_never().is_some() {
-                return Some(self.heartbeat());
-            }
+            let streams = u32::try_from(self.seat.among()).unwrap_or(u32::MAX);
+            tokio::time::sleep(REST_EACH * streams).await;
         }
         while !self.is_over() {
+            if Instant::now() >= self.heartbeat_due {
+                return Some(self.heartbeat());
+            }
             self.moves.borrow_and_update();
-            let sip = self.live.after(self.upto, &self.audience, &self.config.authorizer);
+            let sip = self.live.after(self.upto, &self.listener.audience(&self.config.authorizer));
             let Ok(Sip { texts, upto, is_all }) = sip else {
                 tracing::warn!(upto = %self.upto, "a subscriber does not keep up; its stream ends");
                 return None;
@@ -107,15 +110,16 @@ impl Subscriber {
                 _ = self.moves.changed() => {}
                 _ = self.leadership.changed() => {}
                 () = self.seat.is_over.cancelled() => {}
-                _ = self.heartbeat.tick() => return Some(self.heartbeat()),
+                () = tokio::time::sleep_until(self.heartbeat_due) => {}
             }
         }
         None
     }
 
-    fn heartbeat(&self) -> Vec<Bytes> {
-        let heartbeat = encode::heartbeat(self.upto, self.audience.vocabulary);
-        self.audience.framing.around(records::frame(self.audience.media, &heartbeat))
+    fn heartbeat(&mut self) -> Vec<Bytes> {
+        self.heartbeat_due = Instant::now() + Duration::from_secs(u64::from(HEARTBEAT_SECONDS));
+        let heartbeat = encode::heartbeat(self.upto, self.listener.vocabulary);
+        self.listener.framing.around(records::frame(self.listener.media, &heartbeat))
     }
 
     /// Whether this master leads in that term no more, or somebody else needs the seat.

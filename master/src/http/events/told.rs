@@ -10,10 +10,9 @@ use resources::collection::Resources;
 use resources::id::Principal;
 
 use super::super::bypass::Framing;
-use super::super::incoming::Incoming;
 use super::super::records;
 use super::encode;
-use crate::auth::{Authorizer, Viewer};
+use crate::auth::{Authorizer, InForce, Viewer};
 use crate::history::{Place, Record};
 use crate::state::operations::OperationRecord;
 
@@ -26,29 +25,29 @@ pub(super) enum Vocabulary {
     Full,
 }
 
-/// Those who read the same bytes.
+/// Who listens, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Audience {
+pub(super) struct Listener {
     pub(super) media: Media,
     pub(super) vocabulary: Vocabulary,
     pub(super) framing: Framing,
-    /// Whose rights decide; nobody's where everybody sees everything.
-    principal: Option<Principal>,
+    pub(super) principal: Option<Principal>,
 }
 
-impl Audience {
-    pub(super) fn new(
-        authorizer: &Authorizer,
-        media: Media,
-        vocabulary: Vocabulary,
-        incoming: &Incoming,
-    ) -> Self {
-        let principal = incoming.principal.clone().filter(|_| !authorizer.is_absent());
-        Self { media, vocabulary, framing: Framing::of(incoming.head.version), principal }
-    }
+/// Those who read the same bytes. It does not outlive a change of the lists.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Audience {
+    /// Without a principal where everybody sees everything.
+    like: Listener,
+    lists: InForce,
+}
 
-    pub(super) fn viewer<'a>(&'a self, authorizer: &'a Authorizer) -> Viewer<'a> {
-        Viewer::new(authorizer, self.principal.as_ref())
+impl Listener {
+    /// With whom it reads now.
+    pub(super) fn audience(&self, authorizer: &Authorizer) -> Audience {
+        let lists = authorizer.in_force();
+        let principal = self.principal.clone().filter(|_| !lists.is_none());
+        Audience { like: Self { principal, ..*self }, lists }
     }
 }
 
@@ -85,29 +84,24 @@ impl Batch {
     }
 
     /// The records of all its events that are for an audience.
-    pub(super) fn text(&self, audience: &Audience, authorizer: &Authorizer) -> Bytes {
+    pub(super) fn text(&self, audience: &Audience) -> Bytes {
         let mut texts = self.texts.lock();
         let Texts::Kept(kept) = &mut *texts else {
             drop(texts);
-            return print(&self.told, audience, authorizer);
+            return print(&self.told, audience);
         };
         if let Some((_, text)) = kept.iter().find(|(other, _)| other == audience) {
             return text.clone();
         }
-        let text = print(&self.told, audience, authorizer);
+        let text = print(&self.told, audience);
         kept.push((audience.clone(), text.clone()));
         text
     }
 
     /// The same of those behind a place, for one who goes on in the middle.
-    pub(super) fn text_after(
-        &self,
-        place: Place,
-        audience: &Audience,
-        authorizer: &Authorizer,
-    ) -> Bytes {
+    pub(super) fn text_after(&self, place: Place, audience: &Audience) -> Bytes {
         let begin = self.told.partition_point(|told| told.record.place <= place);
-        print(&self.told[begin..], audience, authorizer)
+        print(&self.told[begin..], audience)
     }
 
     /// Gives the memory of its texts back.
@@ -116,10 +110,11 @@ impl Batch {
     }
 }
 
-fn print(told: &[Told], audience: &Audience, authorizer: &Authorizer) -> Bytes {
-    let viewer = audience.viewer(authorizer);
-    let events = told.iter().filter_map(|told| encode::event(told, &viewer, audience.vocabulary));
-    let records = events.map(|event| records::frame(audience.media, &event));
-    let pieces: Vec<Bytes> = records.flat_map(|record| audience.framing.around(record)).collect();
+fn print(told: &[Told], Audience { like, lists }: &Audience) -> Bytes {
+    let authorizer = lists.authorizer();
+    let viewer = Viewer::new(&authorizer, like.principal.as_ref());
+    let events = told.iter().filter_map(|told| encode::event(told, &viewer, like.vocabulary));
+    let records = events.map(|event| records::frame(like.media, &event));
+    let pieces: Vec<Bytes> = records.flat_map(|record| like.framing.around(record)).collect();
     pieces.concat().into()
 }
