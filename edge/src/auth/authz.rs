@@ -9,6 +9,8 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+mod in_force;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use resources::resource::{Resource, reservation_ancestor};
 use resources::role::Role;
 use thiserror::Error;
 
+pub use self::in_force::InForce;
 use super::acls::Acls;
 use super::action::Action;
 
@@ -33,32 +36,6 @@ pub struct Authorizer {
     /// Those which count while the cluster has none.
     own: Option<Arc<Acls>>,
 }
-
-/// The lists of one moment. Two are equal when nothing has replaced them in between.
-#[derive(Debug, Clone)]
-pub struct InForce(Option<Arc<Acls>>);
-
-impl InForce {
-    /// Whether there were none, so that everybody might do everything.
-    #[must_use]
-    pub const fn is_none(&self) -> bool {
-        self.0.is_none()
-    }
-
-    /// An authorizer that keeps to them.
-    #[must_use]
-    pub fn authorizer(&self) -> Authorizer {
-        Authorizer { acls: Arc::new(ArcSwapOption::new(self.0.clone())), own: None }
-    }
-}
-
-impl PartialEq for InForce {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.as_ref().map(Arc::as_ptr) == other.0.as_ref().map(Arc::as_ptr)
-    }
-}
-
-impl Eq for InForce {}
 
 /// A principal may not do something.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -120,12 +97,6 @@ impl Authorizer {
     /// Puts other lists in force; none for those that this one was made with.
     pub fn replace(&self, acls: Option<Acls>) {
         self.acls.store(acls.map(Arc::new).or_else(|| self.own.clone()));
-    }
-
-    /// The lists as they are now, for whoever keeps what follows from them.
-    #[must_use]
-    pub fn in_force(&self) -> InForce {
-        InForce(self.acls.load_full())
     }
 
     /// Whether the principal may replace the lists. Where some are in force, only a rule of theirs
