@@ -16,7 +16,8 @@ use tokio::task::JoinSet;
 use super::super::error::Failure;
 use super::super::usage;
 use super::seats::Seats;
-use super::told::{Audience, Batch, Told};
+use super::told::{Batch, Listener, Told};
+use crate::auth::Authorizer;
 use crate::history::{Event, Forgotten, Place};
 use crate::leader::{Handle, Happening, Piece};
 
@@ -120,8 +121,15 @@ impl Live {
     ///
     /// # Errors
     /// When the window has moved past it.
-    pub(super) fn after(&self, place: Place, audience: &Audience) -> Result<Sip, Forgotten> {
+    pub(super) fn after(
+        &self,
+        place: Place,
+        listener: &Listener,
+        authorizer: &Authorizer,
+    ) -> Result<Sip, Forgotten> {
         let window = self.shared.window.read();
+        // Not before the window stands still: nothing in it is newer than these lists.
+        let audience = &listener.audience(authorizer);
         let (since, upto) = window.reach.unwrap_or((place, place));
         if place < since {
             return Err(Forgotten);

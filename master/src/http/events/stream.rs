@@ -95,7 +95,7 @@ impl Subscriber {
                 return Some(self.heartbeat());
             }
             self.moves.borrow_and_update();
-            let sip = self.live.after(self.upto, &self.listener.audience(&self.config.authorizer));
+            let sip = self.live.after(self.upto, &self.listener, &self.config.authorizer);
             let Ok(Sip { texts, upto, is_all }) = sip else {
                 tracing::warn!(upto = %self.upto, "a subscriber does not keep up; its stream ends");
                 return None;
