@@ -159,11 +159,8 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
     let rate = f64::from(events) / begin.elapsed().as_secs_f64().max(planned);
     let expected = u64::from(events);
     if listening.try_join_next().is_some() {
-        return Err(
-            "a stream has ended: the term is over, it fell too far behind, or the masters \
-                    allow fewer subscribers"
-                .to_owned(),
-        );
+        let why = "the term is over, it fell too far behind, or so many may not listen";
+        return Err(format!("a stream has ended: {why}"));
     }
     let missing = |ear: &Arc<Ear>| expected.saturating_sub(ear.events.load(Ordering::Relaxed));
     let deadline = Instant::now() + LAST_MAX;
