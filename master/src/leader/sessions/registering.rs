@@ -84,6 +84,12 @@ impl Sessions {
         if age == Ordering::Greater || age == Ordering::Equal && is_same_place {
             return None;
         }
+        if is_same_place {
+            // No two processes have one address: the later start is dead and its disk was put
+            // back, or these are the last words of the earlier one. The pings will tell.
+            let reason = "a later start of the agent at this address still has its session";
+            return Some(self.refuse(id, reason.to_owned(), Turn::LATER));
+        }
         let text = format!(
             "two agents on one work directory {}: {one}:{its_port} and {other}:{port}",
             peer.checkpoint_id
@@ -96,7 +102,7 @@ impl Sessions {
                 .flat_map(|it| self.refuse(it, text.clone(), Turn::NEVER))
                 .collect()
         };
-        if !is_same_place && let Some(agent) = state.agent_of(&peer.checkpoint_id) {
+        if let Some(agent) = state.agent_of(&peer.checkpoint_id) {
             let proposal = Proposal::RaiseAlarm { agent_id: Some(agent.id.clone()), text };
             actions.push(Action::Propose(Origin::Nobody, proposal));
         }
