@@ -135,11 +135,11 @@ fn change_volumes(
 ) {
     while let Ok(step) = steps.recv() {
         let event = match step {
-            VolumeStep::Create { seq, volumes: wanted } => {
-                Event::VolumesMade(seq, volumes.create(&wanted))
+            VolumeStep::Create { seq, volumes: wanted, attempt } => {
+                Event::VolumesMade(seq, volumes.create(seq, &wanted, attempt))
             }
-            VolumeStep::Destroy { seq, volumes: unwanted } => {
-                if let Err(failure) = volumes.destroy(seq, &unwanted) {
+            VolumeStep::Destroy { seq, volumes: unwanted, attempt } => {
+                if let Err(failure) = volumes.destroy(seq, &unwanted, attempt) {
                     abort(&failure.to_string());
                 }
                 Event::VolumesRemoved(seq)

@@ -45,6 +45,7 @@ use resources::conversion::Incompatible;
 
 pub use crate::checkpoint::Storage;
 pub use crate::config::{Config, ConfigError, Flags};
+pub use crate::core::event::Attempt;
 pub use crate::disks::Conflict;
 pub use crate::driver::emulated::{Directories, Held, Home, Place, Told, emulate};
 use crate::driver::{Driver, Handle, State};

@@ -6,6 +6,7 @@ mod crash;
 mod crash_tasks;
 mod custom;
 mod field_reports;
+mod old_copy;
 pub(crate) mod pilot;
 mod restart;
 pub(crate) mod rig;

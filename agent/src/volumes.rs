@@ -6,9 +6,11 @@
 //! followed and no other file system entered. A DESTROY moves a directory to
 //! `<root>/.trash/<checkpoint id>/<seq>-<n>`, and only when the directory is the very one that
 //! the checkpoint says was made: same device, same inode. Agents that share the root of a PATH
-//! disk empty only the trash of their own name.
+//! disk empty only the trash of their own name. An order that is replayed at a start leaves alone
+//! what a later one has made.
 
 pub(crate) mod directory;
+mod stamp;
 mod trash;
 
 use std::collections::BTreeMap;
@@ -30,7 +32,8 @@ use self::directory::{
     Missing, empty, holds_entries, kind_of, make_below, marker_of, open_below, open_parent,
     open_root,
 };
-use crate::core::event::{Marker, VolumeRecord};
+use self::stamp::Stamp;
+use crate::core::event::{Attempt, Marker, VolumeRecord};
 use crate::disks::root_of;
 use crate::failpoint;
 
@@ -104,13 +107,19 @@ impl Volumes {
     /// Makes the directories of all `volumes`, or of none. An empty directory may be there
     /// already; one with content is another's data, which is neither handed over nor removed.
     /// What lies on a mount stays, as in Mesos. The error is the reason for the user.
-    pub(crate) fn create(&self, volumes: &[Resource]) -> Result<Vec<Marker>, String> {
+    pub(crate) fn create(
+        &self,
+        seq: Seq,
+        volumes: &[Resource],
+        attempt: Attempt,
+    ) -> Result<Vec<Marker>, String> {
+        let stamp = Stamp { owner: &self.owner, seq, attempt };
         let mut markers = Vec::new();
         let mut made = Vec::new();
         for volume in volumes {
             let marker = match self.place(volume)? {
-                Place::Mount(root) => self.mark_mount(&root),
-                Place::Directory { root, below } => make(&root, &below, &mut made),
+                Place::Mount(root) => self.mark_mount(&root, stamp),
+                Place::Directory { root, below } => make(&root, &below, stamp, &mut made),
             };
             match marker {
                 Ok(marker) => markers.push(marker),
@@ -136,13 +145,30 @@ impl Volumes {
         })
     }
 
+    /// The last order of this agent that made a volume at the place of this one. None without a
+    /// directory, and on a file system that keeps no extended attributes.
+    fn made_by(&self, volume: &Resource) -> Option<Seq> {
+        let directory = match self.place(volume).ok()? {
+            Place::Mount(root) => open_root(&root),
+            Place::Directory { root, below } => {
+                open_below(&open_parent(&root, &below, Missing::Report).ok()?, below.file_name()?)
+            }
+        };
+        stamp::read(&directory.ok()?, &self.owner)
+    }
+
     /// Takes the directories of a DESTROY out of the way.
     pub(crate) fn destroy(
         &self,
         seq: Seq,
         volumes: &[(Resource, Option<VolumeRecord>)],
+        attempt: Attempt,
     ) -> Result<(), VolumeFailure> {
         for (n, (volume, record)) in volumes.iter().enumerate() {
+            if attempt == Attempt::Replayed && self.made_by(volume) > Some(seq) {
+                info!(%volume, "left alone: a later order has made a volume in its place");
+                continue;
+            }
             let marker = record.map(|record| record.marker);
             match self.place(volume) {
                 Ok(Place::Mount(root)) => clear_mount(&root, marker)?,
@@ -204,7 +230,7 @@ impl Volumes {
         Ok(Place::Directory { root, below })
     }
 
-    fn mark_mount(&self, root: &Path) -> Result<Marker, String> {
+    fn mark_mount(&self, root: &Path, stamp: Stamp<'_>) -> Result<Marker, String> {
         let say =
             |errno: Errno| format!("cannot use {}: {}", root.display(), io::Error::from(errno));
         let directory = open_root(root).map_err(say)?;
@@ -218,11 +244,18 @@ impl Volumes {
         if holds_entries(&directory).map_err(say)? {
             info!(path = %root.display(), "new volume keeps the content found there");
         }
+        stamp.put_on(&directory);
+        rustix::fs::fsync(&directory).map_err(say)?;
         Ok(marker)
     }
 }
 
-fn make(root: &Path, below: &Path, made: &mut Vec<(OwnedFd, OsString)>) -> Result<Marker, String> {
+fn make(
+    root: &Path,
+    below: &Path,
+    stamp: Stamp<'_>,
+    made: &mut Vec<(OwnedFd, OsString)>,
+) -> Result<Marker, String> {
     let path = root.join(below);
     let say = |errno: Errno| format!("cannot make {}: {}", path.display(), io::Error::from(errno));
     let name = below.file_name().ok_or("a volume needs a name")?;
@@ -237,6 +270,7 @@ fn make(root: &Path, below: &Path, made: &mut Vec<(OwnedFd, OsString)>) -> Resul
         // CREATE never wipes (spec 7.4, 7.6): what an operator put here becomes the volume's.
         warn!(path = %path.display(), "a new volume takes over a directory that holds data");
     }
+    stamp.put_on(&directory);
     rustix::fs::fsync(&directory).map_err(say)?;
     failpoint::pass("a volume's directory is synced");
     marker_of(&directory).map_err(say)

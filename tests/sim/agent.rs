@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::config::Address;
-use agent::{Directories, Held, Home, Lines, Place, Storage, Told, Wire};
+use agent::{Attempt, Directories, Held, Home, Lines, Place, Storage, Told, Wire};
 use clap::Parser;
 use parking_lot::Mutex;
 use raft::env::{Disk, File, Network};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use resources::id::Seq;
 use resources::resource::Resource;
 use tokio::sync::watch;
 
@@ -90,15 +91,19 @@ impl Machine {
         Err(format!("agent {id} ended: {end:?}").into())
     }
 
-    /// A commit in which the power failed may be whole by luck, though nobody was told of it. A
-    /// copy is read, so that the agent finds its disk as it was left.
+    /// A commit in which the power failed may be whole by luck, though nobody was told of it.
     fn note_survivors(&self) {
-        let copy = Self { disk: SimDisk::default(), ..self.clone() };
-        copy.disk.put_back(self.disk.image());
         // What cannot be read is for the agent to find.
-        if let Ok(held) = copy.held() {
+        if let Ok(held) = self.held_by_a_copy() {
             self.notes.lock().found(self.id, held.unacknowledged);
         }
+    }
+
+    /// What its disk holds. A copy is read, so that the agent finds the disk as it was left.
+    pub(crate) fn held_by_a_copy(&self) -> Result<Held, String> {
+        let copy = Self { disk: SimDisk::default(), ..self.clone() };
+        copy.disk.put_back(self.disk.image());
+        copy.held()
     }
 
     fn file(&self) -> Checkpoint {
@@ -145,9 +150,24 @@ pub(crate) struct Rooms {
 
 struct Directory {
     random: StdRng,
-    /// Numbers of the directories that are there, by volume.
-    there: BTreeMap<String, u64>,
+    /// The directories that are there, by volume.
+    there: BTreeMap<String, Room>,
     made: u64,
+}
+
+struct Room {
+    number: u64,
+    /// The order that it is stamped with.
+    made_by: Seq,
+    /// Whether only an old copy of the disk knows of it, which had begun its CREATE. It is empty.
+    is_stray: bool,
+}
+
+impl Room {
+    /// Whether an order must leave it as it is.
+    fn is_later_than(&self, (seq, attempt): (Seq, Attempt)) -> bool {
+        attempt == Attempt::Replayed && self.made_by > seq
+    }
 }
 
 impl Rooms {
@@ -167,9 +187,11 @@ impl Rooms {
         self.state.lock().random.random()
     }
 
-    /// The volumes whose directories are there.
+    /// The volumes whose directories are there, but for strays.
     pub(crate) fn there(&self) -> Vec<String> {
-        self.state.lock().there.keys().cloned().collect()
+        let state = self.state.lock();
+        let known = state.there.iter().filter(|(_, room)| !room.is_stray);
+        known.map(|(volume, _)| volume.clone()).collect()
     }
 }
 
@@ -185,7 +207,7 @@ impl Directories for Rooms {
         Duration::from_millis(self.state.lock().random.random_range(0..40))
     }
 
-    fn make(&self, volume: &Resource) -> Result<u64, String> {
+    fn make(&self, order: (Seq, Attempt), volume: &Resource) -> Result<u64, String> {
         let mut state = self.state.lock();
         let needs_room = !state.there.contains_key(&volume_name(volume));
         if self.is_short && state.random.random_bool(0.2) && needs_room {
@@ -193,17 +215,30 @@ impl Directories for Rooms {
             return Err("no space left on device".to_owned());
         }
         state.made += 1;
-        let made = state.made;
-        Ok(*state.there.entry(volume_name(volume)).or_insert(made))
+        let is_stray = self.notes.lock().is_restored(self.id);
+        let fresh = Room { number: state.made, made_by: order.0, is_stray };
+        let room = state.there.entry(volume_name(volume)).or_insert(fresh);
+        room.is_stray &= is_stray;
+        if !room.is_later_than(order) {
+            room.made_by = order.0;
+        }
+        Ok(room.number)
     }
 
-    fn remove(&self, volume: &Resource, number: Option<u64>) -> Result<(), String> {
+    fn remove(
+        &self,
+        order: (Seq, Attempt),
+        volume: &Resource,
+        number: Option<u64>,
+    ) -> Result<(), String> {
         if self.disk.is_off() {
             return Err("the power is off".to_owned());
         }
         let (name, mut state) = (volume_name(volume), self.state.lock());
-        if number.is_some() && state.there.get(&name).copied() == number {
-            state.there.remove(&name);
+        let is_meant = |room: &Room| Some(room.number) == number && !room.is_later_than(order);
+        if state.there.get(&name).is_some_and(is_meant)
+            && state.there.remove(&name).is_some_and(|room| !room.is_stray)
+        {
             let mut notes = self.notes.lock();
             let after = notes.last_ended(self.id);
             notes.removals.push(Removal { agent: self.id, volume: name, after });
@@ -212,6 +247,6 @@ impl Directories for Rooms {
     }
 
     fn find(&self, volume: &Resource) -> Option<u64> {
-        self.state.lock().there.get(&volume_name(volume)).copied()
+        self.state.lock().there.get(&volume_name(volume)).map(|room| room.number)
     }
 }

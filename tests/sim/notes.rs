@@ -54,6 +54,11 @@ impl Notes {
         self.agents.entry(agent).or_default().is_restored = is_restored;
     }
 
+    /// Whether an old copy stands in the place of an agent's disk.
+    pub(crate) fn is_restored(&self, agent: u64) -> bool {
+        self.agents.get(&agent).is_some_and(|notes| notes.is_restored)
+    }
+
     /// The last order that ended on an agent's disk.
     pub(crate) fn last_ended(&self, agent: u64) -> Seq {
         let notes = self.agents.get(&agent);

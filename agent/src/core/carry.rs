@@ -19,7 +19,7 @@ use resources::operation::Operation;
 use resources::resource::Resource;
 
 use super::event::{
-    Action, Ended, Marker, VolumeKey, VolumeRecord, VolumeStep, Write, operation_name,
+    Action, Attempt, Ended, Marker, VolumeKey, VolumeRecord, VolumeStep, Write, operation_name,
     touches_directories,
 };
 use super::{BATCH_ORDERS_MAX, Core, PENDING_ORDERS_MAX};
@@ -239,14 +239,16 @@ impl Core {
     }
 
     fn volume_step(&self, order: &Order) -> Option<VolumeStep> {
+        let is_replayed = self.hand.as_ref().is_some_and(|hand| hand.origin == Origin::Recovery);
+        let attempt = if is_replayed { Attempt::Replayed } else { Attempt::Ordered };
         match &order.operation {
             Operation::Create { volumes } => {
-                Some(VolumeStep::Create { seq: order.seq, volumes: volumes.clone() })
+                Some(VolumeStep::Create { seq: order.seq, volumes: volumes.clone(), attempt })
             }
             Operation::Destroy { volumes } => {
                 let record = |volume| Some(*self.volumes.get(&VolumeKey::of(volume)?)?);
                 let volumes = volumes.iter().map(|volume| (volume.clone(), record(volume)));
-                Some(VolumeStep::Destroy { seq: order.seq, volumes: volumes.collect() })
+                Some(VolumeStep::Destroy { seq: order.seq, volumes: volumes.collect(), attempt })
             }
             Operation::Reserve { .. }
             | Operation::Unreserve { .. }

@@ -210,6 +210,8 @@ pub(crate) enum VolumeStep {
         seq: Seq,
         /// Its volumes.
         volumes: Vec<Resource>,
+        /// Who wants it.
+        attempt: Attempt,
     },
     /// Move the directories out of the way; each only if it is the one that was made.
     Destroy {
@@ -217,7 +219,19 @@ pub(crate) enum VolumeStep {
         seq: Seq,
         /// Its volumes, each with what the checkpoint knows of it.
         volumes: Vec<(Resource, Option<VolumeRecord>)>,
+        /// Who wants it.
+        attempt: Attempt,
     },
+}
+
+/// On whose word an order changes directories.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Attempt {
+    /// That of a master, which has compared the agent with its log.
+    Ordered,
+    /// That of the checkpoint alone, which may be an old copy: what a later order has made must
+    /// stay as it is.
+    Replayed,
 }
 
 /// What the checkpoint holds: all that the core needs to go on after a restart.
@@ -241,7 +255,7 @@ pub(crate) struct Memory {
     pub(crate) tasks: TaskMemory,
 }
 
-/// The directories of an order; none for orders that touch no directory.
+/// Whether an order makes or removes directories.
 pub(crate) fn touches_directories(operation: &Operation) -> bool {
     match operation {
         Operation::Create { .. } | Operation::Destroy { .. } => true,
@@ -303,8 +317,8 @@ impl fmt::Display for VolumeRecord {
 impl fmt::Display for VolumeStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Create { seq, volumes } => write!(f, "make {seq} [{}]", list(volumes)),
-            Self::Destroy { seq, volumes } => {
+            Self::Create { seq, volumes, .. } => write!(f, "make {seq} [{}]", list(volumes)),
+            Self::Destroy { seq, volumes, .. } => {
                 let volumes = volumes.iter().map(|(volume, record)| match record {
                     Some(record) => format!("{volume} {record}"),
                     None => format!("{volume} without a record"),

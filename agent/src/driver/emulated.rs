@@ -292,7 +292,7 @@ impl<T: Fn(Told) + Send> Desk<T> {
             return ground.begin(step);
         }
         self.next.push_back(match step {
-            VolumeStep::Create { seq, volumes } => {
+            VolumeStep::Create { seq, volumes, .. } => {
                 let marker = Marker { device: 0, inode: 0 };
                 Event::VolumesMade(seq, Ok(volumes.iter().map(|_| marker).collect()))
             }

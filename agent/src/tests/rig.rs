@@ -204,13 +204,13 @@ impl Agent {
                     Action::Checkpoint(writes) => {
                         self.recovered.checkpoint.commit(&writes).unwrap();
                     }
-                    Action::Volumes(VolumeStep::Create { seq, volumes }) => {
-                        let made = self.recovered.volumes.create(&volumes);
+                    Action::Volumes(VolumeStep::Create { seq, volumes, attempt }) => {
+                        let made = self.recovered.volumes.create(seq, &volumes, attempt);
                         failpoint::pass("the volumes are made");
                         events.push(Event::VolumesMade(seq, made));
                     }
-                    Action::Volumes(VolumeStep::Destroy { seq, volumes }) => {
-                        self.recovered.volumes.destroy(seq, &volumes).unwrap();
+                    Action::Volumes(VolumeStep::Destroy { seq, volumes, attempt }) => {
+                        self.recovered.volumes.destroy(seq, &volumes, attempt).unwrap();
                         failpoint::pass("the volumes are out of the way");
                         events.push(Event::VolumesRemoved(seq));
                     }

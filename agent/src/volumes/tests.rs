@@ -10,6 +10,7 @@ use resources::resource::{DiskSource, VolumeMount};
 use resources::role::Role;
 
 use super::*;
+use crate::core::event::Attempt::Ordered;
 
 /// A volume `v1` of role `eng/web` on the given disk.
 fn volume(source: Option<(DiskSourceKind, &Path)>) -> Resource {
@@ -64,11 +65,11 @@ impl Bench {
         self.folder.path().join("volumes/roles/eng web/v1")
     }
     fn create(&self, volume: &Resource) -> VolumeRecord {
-        let marker = self.volumes.create(std::slice::from_ref(volume)).unwrap()[0];
+        let marker = self.volumes.create(Seq(1), std::slice::from_ref(volume), Ordered).unwrap()[0];
         VolumeRecord { create_seq: Seq(1), marker }
     }
     fn destroy(&self, seq: u64, volume: &Resource, record: Option<VolumeRecord>) {
-        self.volumes.destroy(Seq(seq), &[(volume.clone(), record)]).unwrap();
+        self.volumes.destroy(Seq(seq), &[(volume.clone(), record)], Ordered).unwrap();
     }
     fn trash(&self) -> Vec<String> {
         let own = self.folder.path().join(TRASH).join(OWNER);
@@ -124,9 +125,9 @@ fn agents_that_share_a_root_empty_their_own_trash() {
     let agents = [("k1", &one), ("k2", &two)];
     let agents = agents.map(|(name, work_dir)| volumes_of(name, work_dir.path(), &[&volume]));
     for agent in &agents {
-        let marker = agent.create(std::slice::from_ref(&volume)).unwrap()[0];
+        let marker = agent.create(Seq(1), std::slice::from_ref(&volume), Ordered).unwrap()[0];
         let record = VolumeRecord { create_seq: Seq(1), marker };
-        agent.destroy(Seq(2), &[(volume.clone(), Some(record))]).unwrap();
+        agent.destroy(Seq(2), &[(volume.clone(), Some(record))], Ordered).unwrap();
     }
     let is_kept = |name: &str| root.path().join(TRASH).join(name).join("2-0").is_dir();
     assert!(is_kept("k1") && is_kept("k2"), "one number, two agents");
@@ -155,7 +156,7 @@ fn create_fails_without_a_trace() {
     let parent = bench.directory().parent().unwrap().to_owned();
     fs::create_dir_all(&parent).unwrap();
     fs::write(parent.join("v2"), "a file").unwrap();
-    let reason = bench.volumes.create(&[good, bad]).unwrap_err();
+    let reason = bench.volumes.create(Seq(1), &[good, bad], Ordered).unwrap_err();
     assert!(reason.contains("v2"), "{reason}");
     assert!(!bench.directory().exists(), "the first one is taken back");
 }
@@ -197,7 +198,7 @@ fn links_are_not_followed() {
     fs::create_dir_all(bench.directory().parent().unwrap()).unwrap();
     std::os::unix::fs::symlink(outside.path(), bench.directory()).unwrap();
     let volume = volume(None);
-    assert!(bench.volumes.create(std::slice::from_ref(&volume)).is_err());
+    assert!(bench.volumes.create(Seq(1), std::slice::from_ref(&volume), Ordered).is_err());
     let stat = fs::metadata(outside.path()).unwrap();
     let marker = Marker {
         device: std::os::unix::fs::MetadataExt::dev(&stat),

@@ -1,5 +1,5 @@
 //! The trash at the root of a disk: how a directory gets there, durably, and how it is emptied.
-//! Next: `../checkpoint.rs`.
+//! Next: `stamp.rs`.
 
 use std::ffi::{CString, OsStr};
 use std::io;

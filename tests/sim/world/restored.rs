@@ -15,7 +15,7 @@ type Image = BTreeMap<PathBuf, Vec<u8>>;
 /// Copies of agents' disks, and disks that wait to be put back.
 #[derive(Default)]
 pub(super) struct Restored {
-    /// By agent, with the last order that the copy holds.
+    /// By agent, with the last order that the copy holds or will replay.
     copies: BTreeMap<u64, (Seq, Image)>,
     /// The right disk, and when it comes back.
     right: BTreeMap<u64, (Image, Duration)>,
@@ -35,8 +35,8 @@ impl World {
             return;
         }
         let Some((held, copy)) = self.restored.copies.remove(&id) else {
-            let held = self.notes.lock().last_ended(id);
-            self.restored.copies.insert(id, (held, disk.image()));
+            let held = self.agents[&id].held_by_a_copy().expect("a synced checkpoint is whole");
+            self.restored.copies.insert(id, (held.begun_seq, disk.image()));
             return;
         };
         if self.confirmed(id) <= held {

@@ -19,7 +19,7 @@ use super::Told;
 use crate::checkpoint::{Checkpoint, Start, Storage, Stored};
 use crate::config::Config;
 use crate::core::Core;
-use crate::core::event::{Event, Identity, Marker, VolumeRecord, VolumeStep, Write};
+use crate::core::event::{Attempt, Event, Identity, Marker, VolumeRecord, VolumeStep, Write};
 use crate::progress::Progress;
 use crate::recovery;
 
@@ -56,16 +56,22 @@ impl Home {
 pub trait Directories: Send + Sync + 'static {
     /// How long the next change takes.
     fn latency(&self) -> Duration;
-    /// Makes the directory of a volume, durably, and gives its number. One that is there stays.
+    /// Makes the directory of a volume for an order, durably, and gives its number. One that is
+    /// there stays.
     ///
     /// # Errors
     /// The reason for the user; then nothing has changed.
-    fn make(&self, volume: &Resource) -> Result<u64, String>;
+    fn make(&self, order: (Seq, Attempt), volume: &Resource) -> Result<u64, String>;
     /// Takes the directory of a volume away, durably, if it is the one with this number.
     ///
     /// # Errors
     /// When the machine has no power: the agent is no more.
-    fn remove(&self, volume: &Resource, number: Option<u64>) -> Result<(), String>;
+    fn remove(
+        &self,
+        order: (Seq, Attempt),
+        volume: &Resource,
+        number: Option<u64>,
+    ) -> Result<(), String>;
     /// The number of the volume's directory, if it is there.
     fn find(&self, volume: &Resource) -> Option<u64>;
 }
@@ -77,6 +83,8 @@ pub struct Held {
     pub checkpoint_id: CheckpointId,
     /// The last order carried out.
     pub applied_seq: Seq,
+    /// The last order carried out or begun.
+    pub begun_seq: Seq,
     /// The highest fence.
     pub fence: Option<Fence>,
     /// Everything the agent has.
@@ -94,10 +102,12 @@ impl Held {
         let nobody = || CheckpointId::parse("nobody").expect("letters are an id");
         let opened = Checkpoint::open_on(file, nobody).map_err(|failure| failure.to_string())?;
         let stored = opened.1;
+        let begun = stored.memory.intents.last().map(|order| order.seq);
         let settled = stored.memory.settled.into_values().map(|ended| ended.settled);
         Ok(Self {
             checkpoint_id: stored.checkpoint_id,
             applied_seq: stored.memory.applied_seq,
+            begun_seq: begun.unwrap_or(stored.memory.applied_seq),
             fence: stored.memory.fence,
             total: stored.total,
             unacknowledged: settled.map(|end| (end.seq, end.operation_id)).collect(),
@@ -174,17 +184,17 @@ impl Ground {
         sleep_until(at).await;
         let (_, step) = self.steps.remove(place);
         match step {
-            VolumeStep::Create { seq, volumes } => {
+            VolumeStep::Create { seq, volumes, attempt } => {
                 let made = volumes.iter().map(|volume| {
-                    let inode = self.directories.make(volume)?;
+                    let inode = self.directories.make((seq, attempt), volume)?;
                     Ok(Marker { device: 1, inode })
                 });
                 Ok(Event::VolumesMade(seq, made.collect()))
             }
-            VolumeStep::Destroy { seq, volumes } => {
+            VolumeStep::Destroy { seq, volumes, attempt } => {
                 for (volume, record) in &volumes {
                     let number = record.map(|record| record.marker.inode);
-                    self.directories.remove(volume, number)?;
+                    self.directories.remove((seq, attempt), volume, number)?;
                 }
                 Ok(Event::VolumesRemoved(seq))
             }
