@@ -2,9 +2,9 @@
 //! and the shipped agents' core, session and checkpoint, over simulated sockets, disks that forget
 //! what was not synced, and clocks that are wrong. Everything follows from a seed.
 //!
-//! `SIM_SEEDS=1000 cargo test --test sim -- --exact storms --nocapture` runs as many seeds as one
-//! likes, `SIM_JOBS=2` two at a time, `SIM_FIRST=5000` others. A seed that fails says how it is run
-//! again, and gets a line in `corpus.txt`.
+//! `SIM_SEEDS=1000 cargo test --profile sim --test sim -- --exact storms --nocapture` runs as many
+//! seeds as one likes, `SIM_JOBS=2` two at a time, `SIM_FIRST=5000` others. A seed that fails says
+//! how it is run again, and gets a line in `corpus.txt`.
 //!
 //! Reading order: `climate.rs` (what goes wrong), `world.rs` (the machines and time), `master.rs`,
 //! `agent.rs`, `operator.rs` with `plot.rs` and `wire.rs` (who asks for what), `witness.rs`,

@@ -25,8 +25,6 @@ use crate::threads::BusyThreads;
 /// Public port of masters.
 pub(crate) const PORT: u16 = 5050;
 const PEER_PORT: u16 = 6050;
-/// How often a spare machine looks whether it is wanted.
-const WANTED: Duration = Duration::from_millis(20);
 /// Wall time at the begin of every simulation.
 const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 
@@ -109,15 +107,16 @@ fn limits() -> Limits {
 }
 
 impl Machine {
-    /// Lets a spare machine start its master. Says whether that was done before.
+    /// Makes a spare machine start a master from now on. Says whether that was done before.
     pub(crate) fn want(&self) -> bool {
         self.is_wanted.swap(true, Ordering::Relaxed)
     }
 
-    /// One life of its master; of a spare one as soon as it is wanted.
+    /// One life of its master; none on a spare machine.
     pub(crate) async fn live(self, size: u64) -> turmoil::Result {
-        while !self.is_wanted.load(Ordering::Relaxed) {
-            tokio::time::sleep(WANTED).await;
+        if !self.is_wanted.load(Ordering::Relaxed) {
+            self.refusing.lock().insert(public_address(self.id));
+            return Ok(());
         }
         let network = SimNetwork { refusing: self.refusing.clone() };
         let network: Arc<dyn Network> = Arc::new(Faulty::new(network, &self.faults));

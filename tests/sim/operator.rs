@@ -20,6 +20,9 @@ use crate::notes::Notes;
 use crate::plot::{self, Change, Holding, Plot};
 use crate::wire::{Answer, Ask, Sent, send};
 
+/// Where all of them sit.
+pub(crate) const MACHINE: &str = "office";
+
 /// What all operators share with the world.
 #[derive(Clone)]
 pub(crate) struct Shared {
@@ -28,7 +31,10 @@ pub(crate) struct Shared {
     pub(crate) is_over: Arc<AtomicBool>,
     /// Plots that nobody works on any more.
     pub(crate) plots: Arc<Mutex<Vec<Plot>>>,
+    /// How many there were at first.
     pub(crate) masters: u64,
+    /// Whether the machine after those has been called to become one.
+    pub(crate) has_spare: Arc<AtomicBool>,
     pub(crate) agents: u64,
     /// Whether agents start with old disks: a purge spares the volumes that those miss.
     pub(crate) disks_are_restored: bool,
@@ -359,6 +365,7 @@ impl Operator {
     }
 
     fn another(&mut self) -> String {
-        public_address(self.random.random_range(1..=self.shared.masters))
+        let spare = u64::from(self.shared.has_spare.load(Ordering::Relaxed));
+        public_address(self.random.random_range(1..=self.shared.masters + spare))
     }
 }

@@ -14,7 +14,8 @@ use crate::operator::Shared;
 use crate::plot;
 use crate::wire::{Answer, Ask, Sent, send};
 
-/// Time between two looks for such a moment.
+pub(crate) const MACHINE: &str = "witness";
+/// Time before each attempt.
 const PAUSE: Duration = Duration::from_millis(20);
 /// A wrong answer comes at once.
 const PATIENCE: Duration = Duration::from_millis(100);
@@ -30,13 +31,13 @@ pub(crate) struct Rivals {
     pub(crate) agent_id: String,
 }
 
+/// Goes on for as long as there are rivals.
 pub(crate) async fn run(shared: Shared) -> turmoil::Result {
-    for number in (0..).take_while(|_| !shared.is_over.load(Ordering::Relaxed)) {
+    while !shared.is_over.load(Ordering::Relaxed) {
         tokio::time::sleep(PAUSE).await;
-        let rivals = shared.notes.lock().rivals.clone();
-        if let Some(rivals) = rivals {
-            the_deposed_deny_nothing(&rivals, &format!("w{number}")).await?;
-        }
+        let Some(rivals) = shared.notes.lock().rivals.clone() else { break };
+        let now = turmoil::sim_elapsed().unwrap_or_default();
+        the_deposed_deny_nothing(&rivals, &format!("w{}", now.as_millis())).await?;
     }
     Ok(())
 }

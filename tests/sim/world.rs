@@ -1,4 +1,5 @@
-//! The simulated machines, and time: under faults first, and then until everything is quiet.
+//! The simulated machines, and time: under faults first, and then until everything is quiet. Half
+//! of the processor's time goes to stepping machines, busy or not, so none runs without need.
 //! Next: `world/faults.rs`, `world/ambush.rs`, `world/power.rs`,
 //! `world/restored.rs`, `world/members.rs`.
 
@@ -30,7 +31,7 @@ use crate::disk::SimDisk;
 use crate::master::{self, Masters};
 use crate::network::Refusing;
 use crate::notes::Notes;
-use crate::operator::{Operator, Shared};
+use crate::operator::{self, Operator, Shared};
 use crate::recorder::Recorder;
 use crate::threads::BusyThreads;
 use crate::witness;
@@ -96,15 +97,17 @@ impl World {
             notes: notes.clone(),
             is_over: Arc::new(AtomicBool::new(false)),
             plots: Arc::default(),
-            masters: size.masters + 1,
+            masters: size.masters,
+            has_spare: masters[&(size.masters + 1)].is_wanted.clone(),
             agents: size.agents,
             disks_are_restored: climate.faults.contains(&Fault::AgentRestored),
         };
-        for id in 1..=size.operators {
-            let operator = Operator::new(id, random.random(), shared.clone());
-            sim.client(format!("o{id}"), operator.run());
-        }
-        sim.client("witness", witness::run(shared.clone()));
+        let operators =
+            (1..=size.operators).map(|id| Operator::new(id, random.random(), shared.clone()).run());
+        let all = futures::future::try_join_all(operators);
+        sim.client(operator::MACHINE, async { all.await.map(drop) });
+        let witnessed = shared.clone();
+        sim.host(witness::MACHINE, move || witness::run(witnessed.clone()));
         Self {
             sim,
             random,

@@ -8,7 +8,7 @@ use rand::Rng as _;
 
 use super::World;
 use crate::climate::Ambush;
-use crate::witness::Rivals;
+use crate::witness::{self, Rivals};
 use crate::{agent, master};
 
 /// What was so one step of time ago.
@@ -37,6 +37,9 @@ impl World {
                 None
             }
         };
+        if rivals.is_some() && !self.sim.is_host_running(witness::MACHINE) {
+            self.sim.bounce(witness::MACHINE);
+        }
         self.notes.lock().rivals = rivals;
         if let Some(machine) = victim.filter(|_| self.random.random_bool(0.5)) {
             let until = self.elapsed() + self.some_time(1..30);

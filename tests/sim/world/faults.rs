@@ -10,7 +10,7 @@ use rand::seq::IndexedRandom as _;
 use super::{LATENCY_MS, World};
 use crate::climate::Fault;
 use crate::master::Running;
-use crate::{agent, master};
+use crate::{agent, master, operator};
 
 /// Latest arrival of what a late master says.
 const LATE: Duration = Duration::from_millis(600);
@@ -66,7 +66,7 @@ impl World {
             Fault::MasterGone => {
                 let mut all = self.peers(id);
                 all.extend(self.agents.keys().map(|id| agent::name(*id)));
-                all.extend((1..=self.climate.size.operators).map(|id| format!("o{id}")));
+                all.push(operator::MACHINE.to_owned());
                 self.part_from(&machine, &all, (true, true), until);
             }
             Fault::MasterStopped => {

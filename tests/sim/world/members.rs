@@ -30,6 +30,10 @@ impl World {
         let machine = &self.masters[&new];
         if !machine.want() {
             self.replacing = Some(Replacing { old, new, asked_at: None });
+            // One that is down starts when it is back.
+            if !self.down.contains_key(&name(new)) {
+                self.start(&name(new));
+            }
         }
     }
 

@@ -87,18 +87,21 @@ impl World {
         }
     }
 
+    /// A new process, which takes connections.
+    pub(super) fn start(&mut self, machine: &str) {
+        self.note(&format!("{machine} starts"));
+        if let Some(id) = master_of(machine) {
+            let mut refusing = self.refusing.lock();
+            refusing.remove(&master::peer_address(id));
+            refusing.remove(&master::public_address(id));
+        }
+        self.sim.bounce(machine);
+    }
+
     /// What was down comes back when its time is over.
     pub(super) fn recover(&mut self, now: Duration) {
         let due: Vec<String> = self.down.extract_if(.., |_, at| *at <= now).map(|m| m.0).collect();
-        for machine in due {
-            self.note(&format!("{machine} starts"));
-            if let Some(id) = master_of(&machine) {
-                let mut refusing = self.refusing.lock();
-                refusing.remove(&master::peer_address(id));
-                refusing.remove(&master::public_address(id));
-            }
-            self.sim.bounce(machine);
-        }
+        due.iter().for_each(|machine| self.start(machine));
         self.put_back(now);
         self.reunite(now);
     }
