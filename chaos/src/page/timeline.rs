@@ -53,8 +53,8 @@ pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
     let most = run.notes.seconds.iter().map(served).max().unwrap_or_default().max(1);
     page.push_str(
         "<section><h2>What broke, and who was served</h2><p class=\"about\">The curve counts \
-         operations that were acknowledged or read each second. Below it stand the leader with its \
-         term, and what was wrong with each process. Point at a bar for its times.</p>\
+         operations that were acknowledged or read each second. Below it stand the master that \
+         led, and what was wrong with each process. Point at a bar for its term and times.</p>\
          <div class=\"picture\">\n",
     );
     for begin in (0..total).step_by(usize::try_from(length).unwrap_or(usize::MAX)) {
