@@ -138,8 +138,8 @@ fn change_volumes(
             VolumeStep::Create { seq, volumes: wanted, attempt } => {
                 Event::VolumesMade(seq, volumes.create(seq, &wanted, attempt))
             }
-            VolumeStep::Destroy { seq, volumes: unwanted, attempt } => {
-                if let Err(failure) = volumes.destroy(seq, &unwanted, attempt) {
+            VolumeStep::Destroy { seq, volumes: unwanted } => {
+                if let Err(failure) = volumes.destroy(seq, &unwanted) {
                     abort(&failure.to_string());
                 }
                 Event::VolumesRemoved(seq)

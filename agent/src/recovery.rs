@@ -7,11 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use rand::Rng as _;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use resources::collection::Resources;
 use resources::conversion::apply_checkpointed;
-use resources::id::CheckpointId;
+use resources::id::{CheckpointId, Seq};
 use resources::message::{AgentInfo, Order};
 use resources::operation::Operation;
 use resources::resource::Resource;
@@ -20,7 +20,7 @@ use crate::RunError;
 use crate::checkpoint::{self, Checkpoint, Start, Stored};
 use crate::config::Config;
 use crate::core::Core;
-use crate::core::event::{Identity, Memory, Unavailable, VolumeKey, VolumeRecord};
+use crate::core::event::{Identity, Memory, Unavailable, VolumeKey, VolumeRecord, Write};
 use crate::core::tasks::event::Settings;
 use crate::progress::Progress;
 use crate::runner::plan::{self, Site};
@@ -101,6 +101,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     }
     let volumes =
         Volumes::new(work_dir, &checkpoint_id, &info.resources, |root| unmounted.contains(root));
+    forget_old_intents(|volume, seq| volumes.is_made_since(volume, seq), &mut memory, &checkpoint)?;
     let look = |volume: &Resource, record: &VolumeRecord| volumes.look(volume, record);
     let unavailable = find_unavailable(look, &memory, &total, progress);
     info!(
@@ -114,6 +115,32 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let core = Core::new(identity, settings, memory, total, unavailable);
     let gc_delay = config.executors.gc_delay;
     Ok(Recovered { core, checkpoint, volumes, site, gc_delay })
+}
+
+/// Drops the orders that were begun if a volume was made since where they would work: then the
+/// checkpoint is an old copy, and they ended long ago. Should they be open after all, a master
+/// sends them again.
+pub(crate) fn forget_old_intents(
+    is_made_since: impl Fn(&Resource, Seq) -> bool,
+    memory: &mut Memory,
+    checkpoint: &Checkpoint,
+) -> Result<(), RunError> {
+    let Some(begun) = memory.intents.last().map(|order| order.seq) else { return Ok(()) };
+    let mut volumes = memory.intents.iter().flat_map(|order| reached(&order.operation));
+    let Some(volume) = volumes.find(|volume| is_made_since(volume, begun)) else { return Ok(()) };
+    warn!(%volume, %begun, "another volume was made in its place: what was begun waits for a master");
+    memory.intents.clear();
+    let forgotten = checkpoint.commit(&[Write::Intents(Vec::new())]);
+    forgotten.map_err(|failure| RunError::Storage(failure.to_string()))
+}
+
+/// The volumes whose files an operation gets at.
+fn reached(operation: &Operation) -> Vec<Resource> {
+    match operation {
+        Operation::Create { volumes } | Operation::Destroy { volumes } => volumes.clone(),
+        Operation::Launch(launch) => launch.needed().volumes().cloned().collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// Tells the core what it decides by in launches that were begun.

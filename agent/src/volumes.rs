@@ -6,11 +6,11 @@
 //! followed and no other file system entered. A DESTROY moves a directory to
 //! `<root>/.trash/<checkpoint id>/<seq>-<n>`, and only when the directory is the very one that
 //! the checkpoint says was made: same device, same inode. Agents that share the root of a PATH
-//! disk empty only the trash of their own name. An order that is replayed at a start leaves alone
-//! what a later one has made.
+//! disk empty only the trash of their own name. What a later order has made in a volume's place,
+//! which an old copy of the checkpoint does not know, is not that volume (`volumes/stamp.rs`).
 
 pub(crate) mod directory;
-mod stamp;
+pub(crate) mod stamp;
 mod trash;
 
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ use self::directory::{
     Missing, empty, holds_entries, kind_of, make_below, marker_of, open_below, open_parent,
     open_root,
 };
-use self::stamp::Stamp;
+use self::stamp::{Maker, Stamp};
 use crate::core::event::{Attempt, Marker, VolumeRecord};
 use crate::disks::root_of;
 use crate::failpoint;
@@ -145,16 +145,25 @@ impl Volumes {
         })
     }
 
-    /// The last order of this agent that made a volume at the place of this one. None without a
-    /// directory, and on a file system that keeps no extended attributes.
-    fn made_by(&self, volume: &Resource) -> Option<Seq> {
+    /// Whether a volume was made in the place of this one by an order after `seq`, or by another
+    /// agent. Never on a file system that keeps no extended attributes.
+    pub(crate) fn is_made_since(&self, volume: &Resource, seq: Seq) -> bool {
+        self.maker(volume).is_some_and(|maker| maker == Maker::Stranger || maker.is_after(seq))
+    }
+
+    /// Whether this agent has made a volume in the place of the one on record, later.
+    fn is_replaced(&self, volume: &Resource, record: &VolumeRecord) -> bool {
+        self.maker(volume).is_some_and(|maker| maker.is_after(record.create_seq))
+    }
+
+    fn maker(&self, volume: &Resource) -> Option<Maker> {
         let directory = match self.place(volume).ok()? {
             Place::Mount(root) => open_root(&root),
             Place::Directory { root, below } => {
                 open_below(&open_parent(&root, &below, Missing::Report).ok()?, below.file_name()?)
             }
         };
-        stamp::read(&directory.ok()?, &self.owner)
+        stamp::maker(&directory.ok()?, &self.owner)
     }
 
     /// Takes the directories of a DESTROY out of the way.
@@ -162,10 +171,9 @@ impl Volumes {
         &self,
         seq: Seq,
         volumes: &[(Resource, Option<VolumeRecord>)],
-        attempt: Attempt,
     ) -> Result<(), VolumeFailure> {
         for (n, (volume, record)) in volumes.iter().enumerate() {
-            if attempt == Attempt::Replayed && self.made_by(volume) > Some(seq) {
+            if record.is_some_and(|record| self.is_replaced(volume, &record)) {
                 info!(%volume, "left alone: a later order has made a volume in its place");
                 continue;
             }
@@ -202,7 +210,10 @@ impl Volumes {
             }
         };
         let wrong = match found {
-            Ok(marker) if marker == record.marker => return Ok(()),
+            Ok(marker) if marker == record.marker => match self.is_replaced(volume, record) {
+                true => "a later volume was made there".to_owned(),
+                false => return Ok(()),
+            },
             Ok(marker) if marker.device != record.marker.device => {
                 "another file system is mounted there, or none".to_owned()
             }

@@ -163,13 +163,6 @@ struct Room {
     is_stray: bool,
 }
 
-impl Room {
-    /// Whether an order must leave it as it is.
-    fn is_later_than(&self, (seq, attempt): (Seq, Attempt)) -> bool {
-        attempt == Attempt::Replayed && self.made_by > seq
-    }
-}
-
 impl Rooms {
     pub(crate) fn new(
         (id, disk): (u64, SimDisk),
@@ -207,7 +200,7 @@ impl Directories for Rooms {
         Duration::from_millis(self.state.lock().random.random_range(0..40))
     }
 
-    fn make(&self, order: (Seq, Attempt), volume: &Resource) -> Result<u64, String> {
+    fn make(&self, (seq, attempt): (Seq, Attempt), volume: &Resource) -> Result<u64, String> {
         let mut state = self.state.lock();
         let needs_room = !state.there.contains_key(&volume_name(volume));
         if self.is_short && state.random.random_bool(0.2) && needs_room {
@@ -216,27 +209,19 @@ impl Directories for Rooms {
         }
         state.made += 1;
         let is_stray = self.notes.lock().is_restored(self.id);
-        let fresh = Room { number: state.made, made_by: order.0, is_stray };
+        let fresh = Room { number: state.made, made_by: seq, is_stray };
         let room = state.there.entry(volume_name(volume)).or_insert(fresh);
         room.is_stray &= is_stray;
-        if !room.is_later_than(order) {
-            room.made_by = order.0;
-        }
+        room.made_by = if attempt == Attempt::Replayed { room.made_by.max(seq) } else { seq };
         Ok(room.number)
     }
 
-    fn remove(
-        &self,
-        order: (Seq, Attempt),
-        volume: &Resource,
-        number: Option<u64>,
-    ) -> Result<(), String> {
+    fn remove(&self, volume: &Resource, number: Option<u64>) -> Result<(), String> {
         if self.disk.is_off() {
             return Err("the power is off".to_owned());
         }
         let (name, mut state) = (volume_name(volume), self.state.lock());
-        let is_meant = |room: &Room| Some(room.number) == number && !room.is_later_than(order);
-        if state.there.get(&name).is_some_and(is_meant)
+        if state.there.get(&name).is_some_and(|room| Some(room.number) == number)
             && state.there.remove(&name).is_some_and(|room| !room.is_stray)
         {
             let mut notes = self.notes.lock();
@@ -244,6 +229,10 @@ impl Directories for Rooms {
             notes.removals.push(Removal { agent: self.id, volume: name, after });
         }
         Ok(())
+    }
+
+    fn is_made_since(&self, volume: &Resource, seq: Seq) -> bool {
+        self.state.lock().there.get(&volume_name(volume)).is_some_and(|room| room.made_by > seq)
     }
 
     fn find(&self, volume: &Resource) -> Option<u64> {

@@ -248,7 +248,7 @@ impl Core {
             Operation::Destroy { volumes } => {
                 let record = |volume| Some(*self.volumes.get(&VolumeKey::of(volume)?)?);
                 let volumes = volumes.iter().map(|volume| (volume.clone(), record(volume)));
-                Some(VolumeStep::Destroy { seq: order.seq, volumes: volumes.collect(), attempt })
+                Some(VolumeStep::Destroy { seq: order.seq, volumes: volumes.collect() })
             }
             Operation::Reserve { .. }
             | Operation::Unreserve { .. }

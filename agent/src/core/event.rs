@@ -219,18 +219,16 @@ pub(crate) enum VolumeStep {
         seq: Seq,
         /// Its volumes, each with what the checkpoint knows of it.
         volumes: Vec<(Resource, Option<VolumeRecord>)>,
-        /// Who wants it.
-        attempt: Attempt,
     },
 }
 
-/// On whose word an order changes directories.
+/// On whose word an order makes directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attempt {
     /// That of a master, which has compared the agent with its log.
     Ordered,
-    /// That of the checkpoint alone, which may be an old copy: what a later order has made must
-    /// stay as it is.
+    /// That of the checkpoint alone, which may be an old copy: what a later order has made stays
+    /// that one's.
     Replayed,
 }
 
@@ -318,7 +316,7 @@ impl fmt::Display for VolumeStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Create { seq, volumes, .. } => write!(f, "make {seq} [{}]", list(volumes)),
-            Self::Destroy { seq, volumes, .. } => {
+            Self::Destroy { seq, volumes } => {
                 let volumes = volumes.iter().map(|(volume, record)| match record {
                     Some(record) => format!("{volume} {record}"),
                     None => format!("{volume} without a record"),

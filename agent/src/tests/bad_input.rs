@@ -9,7 +9,6 @@ use tokio::net::TcpListener;
 use resources::message::MasterMessage;
 
 use super::rig::{Agent, Kind, Mounted, Rig, config, folder, image, mount_at, unmount};
-use crate::Attempt;
 use crate::RunError;
 use crate::checkpoint::Checkpoint;
 use crate::core::event::Write;
@@ -231,10 +230,7 @@ fn mount_inside_a_mount_disk_stops_its_destroy() {
     let stored = Checkpoint::look(rig.work_dir()).unwrap().unwrap();
     let known = *stored.memory.volumes.values().next().unwrap();
     let volumes = rig.start().recovered.volumes;
-    let failure = volumes
-        .destroy(destroy.seq, &[(record, Some(known))], Attempt::Ordered)
-        .unwrap_err()
-        .to_string();
+    let failure = volumes.destroy(destroy.seq, &[(record, Some(known))]).unwrap_err().to_string();
     assert!(failure.contains("inside: a file system is mounted there"), "{failure}");
     assert!(inside.join("precious").exists());
     unmount(&inside);

@@ -209,8 +209,8 @@ impl Agent {
                         failpoint::pass("the volumes are made");
                         events.push(Event::VolumesMade(seq, made));
                     }
-                    Action::Volumes(VolumeStep::Destroy { seq, volumes, attempt }) => {
-                        self.recovered.volumes.destroy(seq, &volumes, attempt).unwrap();
+                    Action::Volumes(VolumeStep::Destroy { seq, volumes }) => {
+                        self.recovered.volumes.destroy(seq, &volumes).unwrap();
                         failpoint::pass("the volumes are out of the way");
                         events.push(Event::VolumesRemoved(seq));
                     }

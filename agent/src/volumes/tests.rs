@@ -69,7 +69,7 @@ impl Bench {
         VolumeRecord { create_seq: Seq(1), marker }
     }
     fn destroy(&self, seq: u64, volume: &Resource, record: Option<VolumeRecord>) {
-        self.volumes.destroy(Seq(seq), &[(volume.clone(), record)], Ordered).unwrap();
+        self.volumes.destroy(Seq(seq), &[(volume.clone(), record)]).unwrap();
     }
     fn trash(&self) -> Vec<String> {
         let own = self.folder.path().join(TRASH).join(OWNER);
@@ -127,7 +127,7 @@ fn agents_that_share_a_root_empty_their_own_trash() {
     for agent in &agents {
         let marker = agent.create(Seq(1), std::slice::from_ref(&volume), Ordered).unwrap()[0];
         let record = VolumeRecord { create_seq: Seq(1), marker };
-        agent.destroy(Seq(2), &[(volume.clone(), Some(record))], Ordered).unwrap();
+        agent.destroy(Seq(2), &[(volume.clone(), Some(record))]).unwrap();
     }
     let is_kept = |name: &str| root.path().join(TRASH).join(name).join("2-0").is_dir();
     assert!(is_kept("k1") && is_kept("k2"), "one number, two agents");

@@ -66,12 +66,9 @@ pub trait Directories: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the machine has no power: the agent is no more.
-    fn remove(
-        &self,
-        order: (Seq, Attempt),
-        volume: &Resource,
-        number: Option<u64>,
-    ) -> Result<(), String>;
+    fn remove(&self, volume: &Resource, number: Option<u64>) -> Result<(), String>;
+    /// Whether the volume's directory was made by an order after `seq`.
+    fn is_made_since(&self, volume: &Resource, seq: Seq) -> bool;
     /// The number of the volume's directory, if it is there.
     fn find(&self, volume: &Resource) -> Option<u64>;
 }
@@ -144,6 +141,9 @@ impl Ground {
         };
         checkpoint.start(&start).map_err(|failure| failure.to_string())?;
         let (checkpoint_id, mut memory) = (stored.checkpoint_id, stored.memory);
+        let is_made_since = |volume: &Resource, seq| directories.is_made_since(volume, seq);
+        recovery::forget_old_intents(is_made_since, &mut memory, &checkpoint)
+            .map_err(|error| error.to_string())?;
         let look = |volume: &Resource, record: &VolumeRecord| match directories.find(volume) {
             Some(number) if number == record.marker.inode => Ok(()),
             Some(_) => Err("another directory than the one made".to_owned()),
@@ -191,10 +191,11 @@ impl Ground {
                 });
                 Ok(Event::VolumesMade(seq, made.collect()))
             }
-            VolumeStep::Destroy { seq, volumes, attempt } => {
+            VolumeStep::Destroy { seq, volumes } => {
                 for (volume, record) in &volumes {
-                    let number = record.map(|record| record.marker.inode);
-                    self.directories.remove((seq, attempt), volume, number)?;
+                    let record =
+                        record.filter(|it| !self.directories.is_made_since(volume, it.create_seq));
+                    self.directories.remove(volume, record.map(|record| record.marker.inode))?;
                 }
                 Ok(Event::VolumesRemoved(seq))
             }
