@@ -91,7 +91,8 @@ pub struct Limits {
     /// Entries after which a snapshot is built.
     pub snapshot_entries: u64,
     /// Bytes of entries after which a snapshot is built, however few they are; as many as the last
-    /// snapshot has, if that is more. What a restart applies again is about as much as it loads.
+    /// snapshot has, if that is more and the node has built one since its start. What a restart
+    /// applies again is about as much as it loads.
     pub snapshot_log_bytes: u64,
     /// Entries kept behind a snapshot, so that a follower that is a little late needs no
     /// snapshot. Never 0.

@@ -70,8 +70,11 @@ impl<M: Machine> Upkeep<M> {
         asked: &mut Option<u64>,
     ) -> Result<(), Fatal<Types<M>>> {
         let due = self.limits.snapshot_log_bytes.max(self.snapshots.length());
+        // The first one of a life does not wait for as much as the last one has: the state may have
+        // shrunk since, and whoever is started often would apply the same long log each time.
+        let behind_max = if asked.is_some() { due } else { self.limits.snapshot_log_bytes };
         // One that was asked for may be refused while a peer reads the last one.
-        if applied > snapshot && self.log.bytes_behind(snapshot.max(*asked)) > due {
+        if applied > snapshot && self.log.bytes_behind(snapshot.max(*asked)) > behind_max {
             *asked = applied;
             self.raft.trigger().snapshot().await?;
         }

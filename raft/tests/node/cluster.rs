@@ -101,6 +101,23 @@ async fn log_of_large_batches_is_bounded_by_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_snapshot_after_a_start_does_not_wait_for_the_size_of_the_last() {
+    let limits = Limits { snapshot_log_bytes: 2 << 10, ..Limits::default() };
+    let mut cluster = Cluster::start(1, limits).await;
+    let mut many = put(0, 0);
+    many.commands.extend((1..5_000).flat_map(|key| put(key, key).commands));
+    let (leader, _) = cluster.leader().await;
+    leader.propose(many).await.unwrap();
+    let large = leader.snapshot().await.unwrap();
+    cluster.stop_node(1).await;
+    cluster.start_node(1).await;
+
+    let (leader, _) = cluster.leader().await;
+    leader.propose(padded(0, 1, 4 << 10)).await.unwrap();
+    eventually("a snapshot", || leader.status().snapshot.filter(|upto| *upto > large)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_over() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (old, term) = cluster.leader().await;
