@@ -128,7 +128,7 @@ pub(crate) fn forget_old_intents(
     let Some(begun) = memory.intents.last().map(|order| order.seq) else { return Ok(()) };
     let mut volumes = memory.intents.iter().flat_map(|order| reached(&order.operation));
     let Some(volume) = volumes.find(|volume| is_made_since(volume, begun)) else { return Ok(()) };
-    warn!(%volume, %begun, "another volume was made in its place: what was begun waits for a master");
+    warn!(%volume, %begun, "another volume stands there: what was begun waits for a master");
     memory.intents.clear();
     let forgotten = checkpoint.commit(&[Write::Intents(Vec::new())]);
     forgotten.map_err(|failure| RunError::Storage(failure.to_string()))
