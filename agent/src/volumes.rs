@@ -19,7 +19,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, FileType};
+use rustix::fs::AtFlags;
 use rustix::io::Errno;
 use thiserror::Error;
 use tracing::{error, info, warn};
@@ -29,7 +29,7 @@ use resources::resource::{DiskSourceKind, Resource};
 use resources::volume_path::volume_path;
 
 use self::directory::{
-    Missing, empty, holds_entries, kind_of, make_below, marker_of, open_below, open_parent,
+    Missing, empty, holds_entries, make_below, marker_of, open_below, open_parent, open_path,
     open_root,
 };
 use self::stamp::{Maker, Stamp};
@@ -76,6 +76,22 @@ enum Place {
     Directory { root: PathBuf, below: PathBuf },
     /// The root of a mount.
     Mount(PathBuf),
+}
+
+impl Place {
+    fn path(&self) -> PathBuf {
+        match self {
+            Self::Mount(root) => root.clone(),
+            Self::Directory { root, below } => root.join(below),
+        }
+    }
+
+    fn open(&self) -> rustix::io::Result<OwnedFd> {
+        match self {
+            Self::Mount(root) => open_root(root),
+            Self::Directory { root, below } => open_path(root, below),
+        }
+    }
 }
 
 impl Volumes {
@@ -139,10 +155,7 @@ impl Volumes {
 
     /// Where a volume's files are.
     pub(crate) fn path_of(&self, volume: &Resource) -> Result<PathBuf, String> {
-        self.place(volume).map(|place| match place {
-            Place::Mount(root) => root,
-            Place::Directory { root, below } => root.join(below),
-        })
+        self.place(volume).map(|place| place.path())
     }
 
     /// Whether a volume was made in the place of this one by an order after `seq`, or by another
@@ -151,19 +164,8 @@ impl Volumes {
         self.maker(volume).is_some_and(|maker| maker == Maker::Stranger || maker.is_after(seq))
     }
 
-    /// Whether this agent has made a volume in the place of the one on record, later.
-    fn is_replaced(&self, volume: &Resource, record: &VolumeRecord) -> bool {
-        self.maker(volume).is_some_and(|maker| maker.is_after(record.create_seq))
-    }
-
     fn maker(&self, volume: &Resource) -> Option<Maker> {
-        let directory = match self.place(volume).ok()? {
-            Place::Mount(root) => open_root(&root),
-            Place::Directory { root, below } => {
-                open_below(&open_parent(&root, &below, Missing::Report).ok()?, below.file_name()?)
-            }
-        };
-        stamp::maker(&directory.ok()?, &self.owner)
+        stamp::maker(&self.place(volume).ok()?.open().ok()?, &self.owner)
     }
 
     /// Takes the directories of a DESTROY out of the way.
@@ -173,7 +175,7 @@ impl Volumes {
         volumes: &[(Resource, Option<VolumeRecord>)],
     ) -> Result<(), VolumeFailure> {
         for (n, (volume, record)) in volumes.iter().enumerate() {
-            if record.is_some_and(|record| self.is_replaced(volume, &record)) {
+            if record.is_some_and(|record| is_replaced(&record, self.maker(volume))) {
                 info!(%volume, "left alone: a later order has made a volume in its place");
                 continue;
             }
@@ -192,29 +194,16 @@ impl Volumes {
     /// Whether the volume's directory is there and is the one that was made; if not, what is
     /// wrong.
     pub(crate) fn look(&self, volume: &Resource, record: &VolumeRecord) -> Result<(), String> {
-        let (path, found) = match self.place(volume)? {
-            Place::Mount(root) => {
-                let found = open_root(&root).and_then(|root| marker_of(&root));
-                (root, found)
-            }
-            Place::Directory { root, below } => {
-                let found = open_parent(&root, &below, Missing::Report).and_then(|parent| {
-                    let name = below.file_name().ok_or(Errno::INVAL)?;
-                    match kind_of(&parent, name)? {
-                        FileType::Directory => marker_of(&open_below(&parent, name)?),
-                        FileType::Symlink => Err(Errno::LOOP),
-                        _ => Err(Errno::NOTDIR),
-                    }
-                });
-                (root.join(below), found)
-            }
-        };
+        let place = self.place(volume)?;
+        let found = place
+            .open()
+            .and_then(|there| Ok((marker_of(&there)?, stamp::maker(&there, &self.owner))));
         let wrong = match found {
-            Ok(marker) if marker == record.marker => match self.is_replaced(volume, record) {
+            Ok((marker, maker)) if marker == record.marker => match is_replaced(record, maker) {
                 true => "a later volume was made there".to_owned(),
                 false => return Ok(()),
             },
-            Ok(marker) if marker.device != record.marker.device => {
+            Ok((marker, _)) if marker.device != record.marker.device => {
                 "another file system is mounted there, or none".to_owned()
             }
             Ok(_) => "another directory than the one made".to_owned(),
@@ -224,7 +213,7 @@ impl Volumes {
             Err(Errno::XDEV) => "another file system is mounted there".to_owned(),
             Err(errno) => io::Error::from(errno).to_string(),
         };
-        Err(format!("{}: {wrong}", path.display()))
+        Err(format!("{}: {wrong}", place.path().display()))
     }
 
     fn place(&self, volume: &Resource) -> Result<Place, String> {
@@ -259,6 +248,11 @@ impl Volumes {
         rustix::fs::fsync(&directory).map_err(say)?;
         Ok(marker)
     }
+}
+
+/// Whether this agent has made a volume in the place of the one on record, later.
+fn is_replaced(record: &VolumeRecord, maker: Option<Maker>) -> bool {
+    maker.is_some_and(|maker| maker.is_after(record.create_seq))
 }
 
 fn make(

@@ -71,6 +71,17 @@ pub(super) fn open_parent(
     Ok(directory)
 }
 
+/// Opens `below`. Where it is a symbolic link the error is `LOOP`, on every kernel.
+pub(super) fn open_path(root: &Path, below: &Path) -> rustix::io::Result<OwnedFd> {
+    let name = below.file_name().ok_or(Errno::INVAL)?;
+    let parent = open_parent(root, below, Missing::Report)?;
+    match kind_of(&parent, name)? {
+        FileType::Directory => open_below(&parent, name),
+        FileType::Symlink => Err(Errno::LOOP),
+        _ => Err(Errno::NOTDIR),
+    }
+}
+
 /// Makes a directory durably; tells whether it was not there before.
 pub(super) fn make_below(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<bool> {
     let is_new = match rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(0o755)) {
@@ -94,10 +105,7 @@ pub(super) fn exists(directory: &OwnedFd, name: &OsStr) -> rustix::io::Result<bo
 }
 
 /// What kind of thing stands under this name.
-pub(super) fn kind_of(
-    directory: &OwnedFd,
-    name: impl rustix::path::Arg,
-) -> rustix::io::Result<FileType> {
+fn kind_of(directory: &OwnedFd, name: impl rustix::path::Arg) -> rustix::io::Result<FileType> {
     let stat = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
     Ok(FileType::from_raw_mode(stat.st_mode))
 }

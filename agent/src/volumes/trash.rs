@@ -13,7 +13,7 @@ use tracing::{error, warn};
 use resources::id::Seq;
 
 use super::directory::{
-    Missing, exists, make_below, marker_of, open_below, open_parent, open_root, remove,
+    Missing, exists, make_below, marker_of, open_below, open_parent, open_path, open_root, remove,
 };
 use super::{Root, TRASH, VolumeFailure, Volumes};
 use crate::core::event::Marker;
@@ -123,8 +123,7 @@ fn trash_seq(name: &CString) -> Option<Seq> {
 
 /// The marker of the directory at this place, if one is there.
 fn find(root: &Path, below: &Path) -> rustix::io::Result<Option<Marker>> {
-    let name = below.file_name().ok_or(Errno::INVAL)?;
-    match open_parent(root, below, Missing::Report).and_then(|parent| open_below(&parent, name)) {
+    match open_path(root, below) {
         Ok(directory) => marker_of(&directory).map(Some),
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => Ok(None),
         Err(errno) => Err(errno),
