@@ -83,6 +83,13 @@ fn on_the_root_disk() {
 }
 
 #[test]
+fn on_a_path_disk() {
+    let disks = folder();
+    let own = || tempfile::tempdir_in(disks.path()).unwrap().keep();
+    later_data_stays(|| Kind::Path(own()));
+}
+
+#[test]
 fn on_a_mount_disk() {
     let Some(mounted) = Mounted::try_new("size=1m") else { return };
     later_data_stays(|| Kind::Mount(mounted.path().to_owned()));
@@ -150,5 +157,25 @@ fn stamp_that_was_copied_counts_as_none() {
     let mut agent = rig.start();
     assert_eq!(agent.unavailable(), Vec::<String>::new());
     agent.serve(&[vec![rig.destroy(V1)]]);
+    assert!(!rig.directory("v1").exists());
+}
+
+/// Or a task could keep its data from being destroyed. Under an agent that is not root, tasks are
+/// of the agent's own user.
+#[test]
+fn stamp_that_a_task_can_write_counts_as_none() {
+    if !has_stamps() || !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let mut rig = Rig::new(Kind::Root);
+    let batch = with_volume(&mut rig);
+    rig.start().serve(&[batch]);
+    let mut value = [0; 512];
+    let length = getxattr(rig.directory("v1"), stamp::name(), &mut value[..]).unwrap();
+    // The order's number stands last.
+    let later = [&value[..length], b"0"].concat();
+    setxattr(rig.directory("v1"), "user.holdfast.made", &later, XattrFlags::empty()).unwrap();
+
+    rig.start().serve(&[vec![rig.destroy(V1)]]);
     assert!(!rig.directory("v1").exists());
 }
