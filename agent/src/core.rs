@@ -381,7 +381,7 @@ impl Core {
             fence: self.fence.clone(),
             info: self.identity.info.clone(),
             applied_seq: self.applied_seq,
-            resources_digest: self.total.digest(),
+            resources_digest: self.total.told_digest(),
             settled: self.settled.values().map(|ended| ended.settled.clone()).collect(),
             unavailable: self.unavailable.values().map(|found| found.volume.clone()).collect(),
             tasks: self.tasks.report(),

@@ -1,11 +1,24 @@
 //! A hash of a set of resources that master and agent compare at registration. Both compute
-//! it from the same text, so an unequal hash means unequal sets. No defence against forgers.
+//! it from the same bytes, so an unequal hash means unequal sets. No defence against forgers.
 //! `stable.rs` makes names of the same hash.
+//!
+//! There are two kinds. That of the texts is what every version knows. It takes milliseconds for
+//! each megabyte, and masters compare on the thread that also answers their leader. So a large set
+//! is told by a quick one, of the bytes that it is ordered by anyway. Neither may ever change: they
+//! stand in the log.
 
 use std::fmt::{self, Write};
+use std::hash::Hasher as _;
+
+use twox_hash::XxHash64;
 
 use crate::collection::Resources;
+use crate::encode::Encoder;
+use crate::id::Principal;
 use crate::resource::{Resource, VolumeMode};
+
+/// Bytes of all identities of a set from which on it is large.
+const LARGE_BYTES: usize = 256 << 10;
 
 const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
 const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
@@ -19,6 +32,51 @@ impl Resources {
         lines.sort_unstable();
         fnv(lines.iter().flat_map(|line| line.bytes()))
     }
+
+    /// XXH64 over its entries in their order, at the speed at which memory is read. Tells apart
+    /// what [`Self::digest`] does.
+    #[must_use]
+    pub fn quick_digest(&self) -> u128 {
+        let (mut hasher, mut rest) = (XxHash64::with_seed(0), Encoder::new());
+        for (key, held) in self.keyed() {
+            rest.clear();
+            beside_identity(&mut rest, &held.resource);
+            hasher.write(key.as_bytes());
+            hasher.write(rest.as_bytes());
+            hasher.write(&held.count.to_be_bytes());
+        }
+        hasher.finish().into()
+    }
+
+    /// What an agent tells of this total: the quick digest where it is large.
+    #[must_use]
+    pub fn told_digest(&self) -> u128 {
+        let bytes: usize = self.keyed().map(|(key, _)| key.as_bytes().len()).sum();
+        if bytes < LARGE_BYTES { self.digest() } else { self.quick_digest() }
+    }
+
+    /// Whether this is its digest, of either kind. Costs what that kind does.
+    #[must_use]
+    pub fn has_digest(&self, digest: u128) -> bool {
+        digest == if is_quick(digest) { self.quick_digest() } else { self.digest() }
+    }
+}
+
+/// Whether a digest is a quick one: those have 64 bits. One of texts is as short once in 2^64.
+#[must_use]
+pub const fn is_quick(digest: u128) -> bool {
+    digest >> u64::BITS == 0
+}
+
+/// What of a resource its key leaves out.
+fn beside_identity(encoder: &mut Encoder, resource: &Resource) {
+    encoder.value(&resource.value);
+    encoder.optional_text(resource.creator().map(Principal::as_str));
+    let mount = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
+    encoder.optional(mount, |encoder, mount| {
+        encoder.text(&mount.container_path);
+        encoder.flag(mount.mode == VolumeMode::Ro);
+    });
 }
 
 /// FNV-1a with 128 bits.

@@ -6,7 +6,7 @@
 //! `downgrade.rs`, leniency in `lenient.rs`), [`opaque`], [`framework`], [`task`],
 //! [`kill_policy`], [`operation`], [`validate`] (the rules: `rules.rs`, [`framework_rules`],
 //! [`task_rules`], [`capability`]; quotes in messages: [`brief`]), [`collection`] (key:
-//! `identity.rs`, `encode.rs`; hash: `digest.rs`), [`trie`] and [`persistent`] (the trees that
+//! `identity.rs`, `encode.rs`; hash: [`digest`]), [`trie`] and [`persistent`] (the trees that
 //! all stands in), [`conversion`] (entries: `exchange.rs`), [`earlier`], [`conflict`],
 //! [`stable`] (names of reservations and volumes), [`lease`], [`parse`], [`quantity`], [`quota`],
 //! [`weight`], [`compatibility`], [`volume_path`], [`machine`], [`members`], [`message`] (what
@@ -25,7 +25,7 @@ pub mod collection;
 pub mod compatibility;
 pub mod conflict;
 pub mod conversion;
-mod digest;
+pub mod digest;
 mod display;
 mod downgrade;
 pub mod earlier;

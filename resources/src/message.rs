@@ -122,7 +122,7 @@ pub struct Registration {
     pub info: AgentInfo,
     /// Last order carried out.
     pub applied_seq: Seq,
-    /// `Resources::digest` of its total at `applied_seq`.
+    /// `Resources::told_digest` of its total at `applied_seq`.
     pub resources_digest: u128,
     /// Outcomes not acknowledged yet, ascending.
     pub settled: Vec<Settled>,
@@ -291,7 +291,7 @@ pub enum MasterMessage {
     Adopt {
         /// The last order that counts as carried out.
         applied_seq: Seq,
-        /// `Resources::digest` of the total that the operator accepted.
+        /// Of the total that the operator accepted, for `Resources::has_digest`.
         digest: u128,
     },
     /// Are you there?

@@ -123,3 +123,22 @@ async fn missing_volume_is_made_again_when_an_operator_says_so() {
     dev.create("v2", 202, "").await;
     assert!(text(&dev.reconcile(&[])).contains("nothing differs"));
 }
+
+/// Master and agent come to the same quick digest: one from its log, one from its checkpoint.
+#[tokio::test]
+async fn agent_with_a_large_total_is_in_step_after_a_restart() {
+    let mut dev = Dev::start(1, 1);
+    let labelled = |number: u32| {
+        let mut resource = reserved("mem", 1.0);
+        let label = json!({"key": "large", "value": format!("{number:04000}")});
+        resource["reservations"][0]["labels"] = json!({"labels": [label]});
+        resource
+    };
+    let all: Vec<Value> = (0..100).map(labelled).chain([reserved("disk", 512.0)]).collect();
+    dev.call(0, "RESERVE_RESOURCES", &all).await.expect("400 KB of labels", 202, "");
+    dev.create("v1", 202, "").await;
+    dev.kill_agent().await;
+    assert_success(&dev.resume());
+    dev.create("v2", 202, "").await;
+    assert!(text(&dev.reconcile(&[])).contains("nothing differs"));
+}

@@ -56,10 +56,9 @@ fn crates_depend_downwards_only() {
         }
     }
     let vocabulary = keys(&manifest("resources"), "dependencies");
-    if !vocabulary
-        .iter()
-        .all(|name| ["rpds", "serde", "smol_str", "thiserror"].contains(&name.as_str()))
-    {
+    if !vocabulary.iter().all(|name| {
+        ["rpds", "serde", "smol_str", "thiserror", "twox-hash"].contains(&name.as_str())
+    }) {
         found.push(format!("resources depends on {vocabulary:?}"));
     }
     assert_none("crates", &found);

@@ -20,7 +20,10 @@ const LINE_COLUMNS_MAX: usize = 100;
 /// Modules without clock, randomness, hash map, float arithmetic, lock, thread, `async` or I/O:
 /// the file that carries the deny block, and what besides `std` they may import.
 const PURE: [(&str, &[&str]); 5] = [
-    ("resources/src/lib.rs", &["rpds", "serde", "smol_str", "thiserror", "crate", "super", "self"]),
+    (
+        "resources/src/lib.rs",
+        &["rpds", "serde", "smol_str", "thiserror", "twox_hash", "crate", "super", "self"],
+    ),
     (
         "master/src/state/mod.rs",
         &["resources", "serde", "thiserror", "rmp_serde", "sha2", "crate::state", "super", "self"],

@@ -76,7 +76,7 @@ impl Core {
         if self.applied_seq > applied_seq {
             return;
         }
-        if self.total.digest() != digest {
+        if !self.total.has_digest(digest) {
             let reason = "an operator accepted other resources than this agent holds".to_owned();
             self.close(reason, Pause::Long, actions);
             return;

@@ -17,3 +17,5 @@ pub const MEMBERS: u32 = 6;
 pub const PARTICULARS: u32 = 7;
 /// What commands about agents, safeguards, leases and frameworks have changed, in the trail.
 pub const AMENDMENTS: u32 = 8;
+/// Registrations that tell a large total by its quick digest.
+pub const QUICK_DIGESTS: u32 = 9;

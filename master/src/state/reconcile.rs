@@ -45,6 +45,7 @@ use std::sync::Arc;
 
 use resources::collection::Resources;
 use resources::conversion::apply_checkpointed;
+use resources::digest;
 use resources::id::{AgentId, LogIndex, Seq};
 use resources::message::{AgentInfo, Outcome, Registration};
 use resources::time::Timestamp;
@@ -54,7 +55,7 @@ use super::command::Standing;
 use super::operations::OperationRecord;
 use super::presence::Presence;
 use super::rejection::RegistrationRefusal;
-use super::{Moment, State};
+use super::{Moment, State, level};
 
 pub use self::choices::{Choice, ReconcileRefusal};
 pub use self::difference::{Difference, Held};
@@ -138,6 +139,30 @@ pub fn compare(state: &State, registration: &Registration) -> Comparison {
     }
 }
 
+/// A registration as it may be proposed, after what was `found` of it. Until every master knows
+/// quick digests, that of the texts takes the place of one; none where it is of no known total.
+#[must_use]
+pub fn for_every_master(
+    state: &State,
+    mut registration: Box<Registration>,
+    found: &Comparison,
+) -> Option<Box<Registration>> {
+    if state.level() >= level::QUICK_DIGESTS || !digest::is_quick(registration.resources_digest) {
+        return Some(registration);
+    }
+    let held = match found {
+        Comparison::Change(found) => found.agent.confirmed(),
+        Comparison::Admit
+        | Comparison::Unchanged { .. }
+        | Comparison::Confirm { .. }
+        | Comparison::Refuse(_) => declared(&registration),
+    };
+    held.has_digest(registration.resources_digest).then(|| {
+        registration.resources_digest = held.digest();
+        registration
+    })
+}
+
 fn foreign_to(state: &State, registration: &Registration) -> Option<RegistrationRefusal> {
     let Some(ours) = state.cluster_id() else { return Some(RegistrationRefusal::NoCluster) };
     if let Some(machine) = state.machine_down(&registration.info) {
@@ -162,7 +187,7 @@ fn compare_new(state: &State, registration: &Registration) -> Comparison {
         let (applied_seq, given) = (registration.applied_seq, Seq(0));
         return Comparison::Refuse(RegistrationRefusal::AheadOfLog { applied_seq, given });
     }
-    if declared(registration).digest() == registration.resources_digest {
+    if declared(registration).has_digest(registration.resources_digest) {
         Comparison::Admit
     } else {
         Comparison::Refuse(RegistrationRefusal::OtherDigest)
@@ -228,7 +253,7 @@ fn reregistered(
     rebase(&mut agent, registration)?;
     if !is_regressed
         && found.is_empty()
-        && agent.confirmed().digest() != registration.resources_digest
+        && !agent.confirmed().has_digest(registration.resources_digest)
     {
         found.push(format!("another digest at order {applied_seq}"));
     }
@@ -268,7 +293,7 @@ fn reregistered(
 /// Whether an operator chose for it, and it has not heard of that.
 fn is_to_be_told(known: &Agent, registration: &Registration) -> bool {
     let stood = known.adopts.filter(|held| held.applied_seq == registration.applied_seq);
-    stood.is_some() && known.confirmed().digest() == registration.resources_digest
+    stood.is_some() && known.confirmed().has_digest(registration.resources_digest)
 }
 
 /// Orders that it reports as failed and that are still open here.

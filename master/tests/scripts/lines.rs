@@ -322,7 +322,11 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
             resources: declares,
         },
         applied_seq: Seq(line.number("applied", 0)),
-        resources_digest: holds.digest(),
+        resources_digest: match line.named.get("digest") {
+            None => holds.digest(),
+            Some(&"quick") => holds.quick_digest(),
+            Some(other) => panic!("no such digest: {other}"),
+        },
         settled: settled(line.named.get("settled").unwrap_or(&"")),
         unavailable: line.named.get("unavailable").map(|text| list(text)).unwrap_or_default(),
         tasks: schedulers::task_reports(line.text("tasks")),

@@ -53,12 +53,49 @@ fn volumes_are_found_by_role_and_id() {
 
 #[test]
 fn digests_tell_sets_apart() {
-    let set: Resources = [volume("ads", "v1", "a")].into_iter().collect();
-    let other: Resources = [volume("ads", "v1", "b")].into_iter().collect();
-    assert_eq!(set, other);
-    assert_ne!(set.digest(), other.digest());
-    // The basis of FNV-1a with 128 bits: nothing was hashed.
+    let changed = |change: fn(&mut Disk)| {
+        let mut volume = volume("ads", "v1", "a");
+        change(Arc::make_mut(volume.disk.as_mut().unwrap()));
+        vec![volume]
+    };
+    let cpus = |milli| Resource::plain("cpus", Value::Scalar(Scalar::from_milli(milli)));
+    let sets = [
+        vec![],
+        vec![cpus(1)],
+        vec![cpus(2)],
+        vec![volume("ads", "v1", "a")],
+        vec![volume("ads", "v1", "a"); 2],
+        vec![volume("ads", "v2", "a")],
+        changed(|disk| disk.volume.as_mut().unwrap().container_path = "b".to_owned()),
+        changed(|disk| disk.volume.as_mut().unwrap().mode = VolumeMode::Ro),
+        changed(|disk| disk.persistence.as_mut().unwrap().principal = Some(Principal::new("x"))),
+    ];
+    let sets = sets.map(Resources::from_iter);
+    for (one, set) in sets.iter().enumerate() {
+        for (another, other) in sets.iter().enumerate() {
+            for digest in [other.digest(), other.quick_digest()] {
+                assert_eq!(set.has_digest(digest), one == another, "{set}, {other}");
+            }
+        }
+    }
+}
+
+#[test]
+fn digests_never_change() {
+    // What FNV-1a with 128 bits and XXH64 give for nothing.
     assert_eq!(Resources::new().digest(), 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d);
+    assert_eq!(Resources::new().quick_digest(), 0xef46_db37_51d8_e999);
+    let set = Resources::from_iter([volume("ads", "v1", "a")]);
+    assert_eq!(set.quick_digest(), 0xffa2_5407_7d86_2654);
+}
+
+#[test]
+fn only_large_sets_are_told_by_the_quick_digest() {
+    let of = |count| -> Resources {
+        (0..count).map(|number| volume("ads", &format!("{number:0200}"), "a")).collect()
+    };
+    assert_eq!(of(1_000).told_digest(), of(1_000).digest());
+    assert_eq!(of(1_200).told_digest(), of(1_200).quick_digest());
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::super::messages::in_messages;
 use super::turns::{ADMISSIONS_IN_FLIGHT_MAX, Turn};
 use super::{Live, Peer, Sessions};
 use crate::state::command::{Response, Standing};
-use crate::state::reconcile::{Comparison, compare};
+use crate::state::reconcile::{Comparison, compare, for_every_master};
 use crate::state::rejection::Rejection;
 use crate::state::{Agent, State};
 
@@ -54,7 +54,13 @@ impl Sessions {
                 self.go_live(state, id, (agent_id, Standing::InStep), now)
             }
             // A refusal too is decided by the log: this master may have been deposed.
-            Comparison::Admit | Comparison::Change(_) | Comparison::Refuse(_) => {
+            found @ (Comparison::Admit | Comparison::Change(_) | Comparison::Refuse(_)) => {
+                let Some(registration) = for_every_master(state, registration, &found) else {
+                    let reason = "its large total differs from the log, which can be recorded \
+                                  once every master has answered and is upgraded";
+                    actions.extend(self.refuse(id, reason.to_owned(), Turn::LATER));
+                    return actions;
+                };
                 let session = self.by_id.get(&id);
                 let Some(session) = session else { return actions };
                 if self.admitting.len() >= ADMISSIONS_IN_FLIGHT_MAX {

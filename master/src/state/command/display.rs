@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use resources::digest;
+
 use super::super::operations::describe;
 use super::super::rejection::list;
 use super::super::transactions::Member;
@@ -23,7 +25,9 @@ impl fmt::Display for CommandKind {
                     f,
                     "register-agent {} boot {} applied {}",
                     registration.checkpoint_id, registration.boot_counter, registration.applied_seq
-                )
+                )?;
+                let is_quick = digest::is_quick(registration.resources_digest);
+                f.write_str(if is_quick { " quick digest" } else { "" })
             }
             Self::Operate { agent_id, operation_id, operation } => {
                 write!(f, "operate {agent_id} {operation_id} {}", describe(operation))
