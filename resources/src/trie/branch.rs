@@ -32,6 +32,9 @@ pub(super) struct Branch<K, V> {
 
 /// Turns that there are: the end of a key, and every half of a byte.
 const TURNS: usize = 17;
+/// The sizes by which a branch grows before it has room for all turns. Names mostly differ in a
+/// decimal digit, or in one of the six letters of a hexadecimal one.
+const ROOMS: [usize; 3] = [4, 6, 10];
 /// Steps that `Branch::since` has room for.
 const SINCE_MAX: usize = 8;
 
@@ -111,7 +114,7 @@ impl<K: Clone, V: Clone> Branch<K, V> {
     /// The children, for changes, with room for so many. Copies what a clone shares.
     pub(super) fn children_mut(&mut self, room: usize) -> &mut [Slot<K, V>] {
         if self.children.len() < room {
-            let len = room.next_power_of_two().min(TURNS);
+            let len = ROOMS.into_iter().find(|len| *len >= room).unwrap_or(TURNS);
             self.children = match Arc::get_mut(&mut self.children) {
                 Some(own) => (0..len).map(|at| own.get_mut(at).and_then(Option::take)).collect(),
                 None => (0..len).map(|at| self.children.get(at).cloned().flatten()).collect(),
