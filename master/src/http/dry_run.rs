@@ -141,7 +141,7 @@ pub(super) fn command(
     };
     let tasks = match kind {
         CommandKind::MarkGone { agent_id } | CommandKind::Drain { agent_id, .. } => {
-            state.agent(agent_id).map_or(0, |agent| agent.tasks.size())
+            state.agent(agent_id).map_or(0, |agent| agent.tasks.len())
         }
         CommandKind::RemoveFramework { framework_id, .. } => {
             state.framework(framework_id).map_or(0, |framework| framework.tasks.len())

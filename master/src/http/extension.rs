@@ -245,7 +245,7 @@ fn entry<'a>(
             max_grace_secs: drain.max_grace.map(|grace| grace.as_secs_f64()),
             mark_gone: drain.mark_gone,
         }),
-        tasks: agent.tasks.size(),
+        tasks: agent.tasks.len(),
         resource_version: agent.resource_version,
         confirmed_seq: agent.confirmed_seq.0,
         last_seq: agent.last_given().0,

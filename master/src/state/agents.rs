@@ -81,7 +81,7 @@ pub struct Agent {
     /// The same by framework and role.
     pub used_by: PersistentMap<(FrameworkId, Role), Resources>,
     /// Tasks that are not forgotten, and the orders that launched them.
-    pub tasks: PersistentMap<TaskName, Seq>,
+    pub tasks: Trie<TaskName, Seq>,
     /// Executors other than those of commands.
     pub executors: PersistentMap<ExecutorName, Arc<Executor>>,
 }
@@ -177,7 +177,7 @@ impl Agent {
             tenure: Tenure::default(),
             used: Resources::new(),
             used_by: PersistentMap::default(),
-            tasks: PersistentMap::default(),
+            tasks: Trie::default(),
             executors: PersistentMap::default(),
         }
     }

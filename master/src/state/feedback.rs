@@ -202,8 +202,8 @@ impl State {
         let executor = launch.executor.as_ref().filter(|_| launch.is_executor_new)?;
         let executor_id = &executor.executor_id;
         let agent = self.agent(agent_id)?;
-        let mut tasks = agent.tasks.keys().filter(|name| name.framework_id == launch.framework_id);
-        let is_used = tasks.any(|name| {
+        let is_own = |name: &&TaskName| name.framework_id == launch.framework_id;
+        let is_used = agent.tasks.keys().filter(is_own).any(|name| {
             let task = self.task(&name.framework_id, &name.task_id);
             task.is_some_and(|task| {
                 !task.is_ended() && task.executor_id.as_ref() == Some(executor_id)

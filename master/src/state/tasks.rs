@@ -17,6 +17,7 @@ use resources::task::{ExecutorInfo, ExecutorName, StatusReason, StatusSource};
 use resources::task::{TaskState, TaskStatus};
 use resources::text::Text;
 use resources::time::Timestamp;
+use resources::trie::TrieKey;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::updates::once_per_agent;
@@ -28,6 +29,14 @@ pub struct TaskName {
     pub framework_id: FrameworkId,
     /// Which.
     pub task_id: TaskId,
+}
+
+/// In the order of the names: no id holds a zero.
+impl TrieKey for TaskName {
+    type Bytes<'a> = Vec<u8>;
+    fn bytes(&self) -> Vec<u8> {
+        [self.framework_id.bytes(), self.task_id.bytes()].join(&0)
+    }
 }
 
 impl fmt::Display for TaskName {

@@ -333,7 +333,7 @@ impl OpenAgent {
             tenure,
             used: Resources::new(),
             used_by: PersistentMap::default(),
-            tasks: PersistentMap::default(),
+            tasks: Trie::default(),
             executors: PersistentMap::default(),
         };
         for executor in executors {

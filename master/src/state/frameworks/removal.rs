@@ -100,7 +100,7 @@ impl Agent {
         }
         let tasks = self.tasks.keys().filter(|name| name.framework_id == *id);
         for name in tasks.cloned().collect::<Vec<_>>() {
-            self.tasks.remove_mut(&name);
+            self.tasks.remove(&name);
         }
         let executors = self.executors.keys().filter(|name| name.framework_id == *id);
         for name in executors.cloned().collect::<Vec<ExecutorName>>() {

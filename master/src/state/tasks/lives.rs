@@ -48,7 +48,7 @@ impl Framework {
 impl Agent {
     /// Takes a new task into its books; one that has ended uses nothing.
     pub(in crate::state) fn add_task(&mut self, task: &Task) {
-        self.tasks.insert_mut(task.full_name(), task.launch);
+        self.tasks.insert(task.full_name(), task.launch);
         if !task.is_ended() {
             self.occupy((&task.framework_id, &task.role), &task.resources);
         }
@@ -132,7 +132,7 @@ impl State {
         framework.leave(&task.agent_id);
         framework.complete(Arc::clone(&task));
         if let Some(agent) = self.agent_mut(&task.agent_id) {
-            agent.tasks.remove_mut(name);
+            agent.tasks.remove(name);
         }
     }
 
