@@ -83,24 +83,23 @@ impl Agent {
 
     /// A task or an executor uses these from now on; each use of a shared volume is one share.
     pub(super) fn occupy(&mut self, user: (&FrameworkId, &Role), resources: &[Resource]) {
-        let key = (user.0.clone(), user.1.clone());
-        let mut share = self.used_by.get(&key).cloned().unwrap_or_default();
-        for resource in resources {
-            self.used.add(resource);
-            share.add(resource);
-        }
-        if !share.is_empty() {
-            self.used_by.insert_mut(key, share);
-        }
+        self.change_use(user, |set| resources.iter().for_each(|resource| set.add(resource)));
     }
 
     /// A task or an executor uses these no longer.
     pub(super) fn vacate(&mut self, user: (&FrameworkId, &Role), resources: &[Resource]) {
+        self.change_use(user, |set| resources.iter().for_each(|resource| set.subtract(resource)));
+    }
+
+    fn change_use(&mut self, user: (&FrameworkId, &Role), change: impl Fn(&mut Resources)) {
         let key = (user.0.clone(), user.1.clone());
         let mut share = self.used_by.get(&key).cloned().unwrap_or_default();
-        for resource in resources {
-            self.used.subtract(resource);
-            share.subtract(resource);
+        change(&mut share);
+        if self.used_by.keys().all(|known| *known == key) {
+            // The share of the only user is all that is used, and is kept once.
+            self.used = share.clone();
+        } else {
+            change(&mut self.used);
         }
         if share.is_empty() {
             self.used_by.remove_mut(&key);
