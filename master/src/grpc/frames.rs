@@ -8,13 +8,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use futures::FutureExt as _;
+use futures::channel::mpsc;
+use futures::{FutureExt as _, StreamExt as _};
 use http::HeaderMap;
 use hyper::body::{Body, Frame};
 use prost::Message;
 use proto::convert::agent::master_to_wire;
 use thiserror::Error;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tonic::Status;
 
 use crate::leader::Fenced;
@@ -84,7 +85,7 @@ impl Outbound {
 
     /// The messages that wait, framed; none when the last one is sent.
     fn poll_messages(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let Some(first) = ready!(self.messages.poll_recv(context)) else {
+        let Some(first) = ready!(self.messages.poll_next_unpin(context)) else {
             return Poll::Ready(None);
         };
         let mut joined = Vec::new();
@@ -191,8 +192,8 @@ mod tests {
         let cluster_id = ClusterId::parse("c").unwrap();
         let fence = Fence { cluster_id, incarnation: Incarnation(1), term: Term(2) };
         let said = |upto| MasterMessage::Acknowledge { upto: Seq(upto) };
-        let ((sender, messages), (forbid, reason)) = (mpsc::channel(4_096), oneshot::channel());
-        (0..4_096).for_each(|upto| sender.try_send(Box::new((fence.clone(), said(upto)))).unwrap());
+        let ((mut sender, messages), (forbid, reason)) = (mpsc::channel(4_096), oneshot::channel());
+        (0..4_096).for_each(|upto| sender.try_send((fence.clone(), said(upto))).unwrap());
         drop(sender);
         forbid.send(Status::permission_denied("not for rôle 'ads'\n")).unwrap();
 

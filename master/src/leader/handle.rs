@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::channel::mpsc::{Receiver, Sender};
 use parking_lot::Mutex;
 use raft::Node;
 use resources::id::{
@@ -22,7 +23,7 @@ use super::core::RETRY_AFTER;
 use super::counts::Counts;
 use super::event::{SessionId, SessionViews};
 use super::explaining::{AGENTS_PER_QUESTION, Findings, Question};
-use super::outbox::{Fenced, OUTBOX_MESSAGES_MAX};
+use super::outbox::{self, Fenced};
 use super::request::{
     Accepted, Administration, Call, Granted, NotSettled, ProposeFailure, Refusal, Request, Ruling,
     Transaction, TransactionAccepted,
@@ -59,7 +60,7 @@ pub(super) struct Opening {
     pub(super) session_id: SessionId,
     pub(super) principal: Option<Principal>,
     pub(super) address: SourceAddr,
-    pub(super) sender: mpsc::Sender<Fenced>,
+    pub(super) sender: Sender<Fenced>,
     pub(super) guard: DropGuard,
     /// Reads the stream until it ends or the guard goes.
     pub(super) reader: Pin<Box<dyn Future<Output = ()> + Send>>,
@@ -343,13 +344,13 @@ impl Handle {
         principal: Option<Principal>,
         address: SourceAddr,
         read: R,
-    ) -> Option<mpsc::Receiver<Fenced>>
+    ) -> Option<Receiver<Fenced>>
     where
         R: FnOnce(Session) -> F,
         F: Future<Output = ()> + Send + 'static,
     {
         let session_id = SessionId(self.shared.sessions_made.fetch_add(1, Ordering::Relaxed));
-        let (sender, receiver) = mpsc::channel(OUTBOX_MESSAGES_MAX);
+        let (sender, receiver) = outbox::queue();
         let is_over = CancellationToken::new();
         let guard = is_over.clone().drop_guard();
         let session = Session { inbox: self.shared.agents_inbox.clone(), session_id, is_over };

@@ -6,6 +6,8 @@ mod schedulers;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use futures::StreamExt as _;
+use futures::channel::mpsc::Receiver;
 use raft::NodeConfig;
 use resources::collection::Resources;
 use resources::id::{AgentId, CheckpointId, MasterId, OperationId, Principal, Seq};
@@ -119,7 +121,7 @@ async fn within<F: Future>(future: F) -> F::Output {
 struct Agent {
     id: AgentId,
     say: mpsc::UnboundedSender<AgentMessage>,
-    hear: mpsc::Receiver<Fenced>,
+    hear: Receiver<Fenced>,
 }
 
 impl Agent {
@@ -151,7 +153,7 @@ impl Agent {
     }
 
     async fn next(&mut self) -> MasterMessage {
-        within(self.hear.recv()).await.expect("the session is open").1
+        within(self.hear.next()).await.expect("the session is open").1
     }
 
     async fn orders(&mut self) -> Vec<Order> {
@@ -239,7 +241,7 @@ async fn operation_from_call_to_confirmation_and_over_a_restart() {
     let cluster_id = view.state.cluster_id().unwrap().clone();
     master.stop().await;
     assert_eq!(agent.orders().await[0].seq, Seq(2));
-    assert!(within(agent.hear.recv()).await.is_none(), "the stream ends cleanly");
+    assert!(within(agent.hear.next()).await.is_none(), "the stream ends cleanly");
 
     let master = Master::start_on(folder.path(), &address).await;
     let view = within(master.handle.view(Consistency::Linearizable)).await.unwrap();
