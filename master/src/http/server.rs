@@ -303,19 +303,18 @@ async fn serve(
     let (conduct, bypass) = (Conduct::default(), Bypass::default());
     let wire = TokioIo::new(bypass.beside(stream));
     let (parting, source, seen) = (ends.clone(), peer.clone(), conduct.clone());
-    let service = service_fn(move |request: http::Request<Incoming>| {
+    let service = service_fn(move |mut request: http::Request<Incoming>| {
         seen.has_asked();
         let (version, bypass, seen) = (request.version(), bypass.clone(), seen.clone());
         let (service, ends, source) = (service.clone(), parting.clone(), source.clone());
-        async move {
-            let mut request = request;
-            if is_certified {
-                request.extensions_mut().insert(Certified);
-            }
-            // A stream of HTTP/2 keeps the room of this future for as long as its answer lasts.
-            let answer = Box::pin(service.answer(request, source)).await?;
-            Ok::<_, Infallible>(ends.last(seen.watch(bypass.divert(answer), version), version))
+        if is_certified {
+            request.extensions_mut().insert(Certified);
         }
+        // A stream of HTTP/2 keeps the room of this future for as long as its answer lasts.
+        Box::pin(async move {
+            let answer = service.answer(request, source).await?;
+            Ok::<_, Infallible>(ends.last(seen.watch(bypass.divert(answer), version), version))
+        })
     });
     let mut builder = patience::server();
     // Each event of a scheduler is a chunk, and the library would write only sixteen at a time.
