@@ -74,7 +74,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
         port: config.advertise.port,
         version: MESOS_VERSION.to_owned(),
         attributes: config.attributes.clone(),
-        resources: declared,
+        resources: declared.into(),
     };
     let boot_id = detect::boot_id(config);
     let path = checkpoint::path_of(work_dir);
@@ -100,7 +100,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
         memory.agent_id = None;
     }
     let volumes =
-        Volumes::new(work_dir, &checkpoint_id, &info.resources, |root| unmounted.contains(root));
+        Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root));
     forget_old_intents(|volume, seq| volumes.is_made_since(volume, seq), &mut memory, &checkpoint)?;
     let look = |volume: &Resource, record: &VolumeRecord| volumes.look(volume, record);
     let unavailable = find_unavailable(look, &memory, &total, progress);

@@ -82,7 +82,7 @@ impl Model {
             port: 5051,
             version: "1".to_owned(),
             attributes: Vec::new(),
-            resources: Vec::new(),
+            resources: [].into(),
         };
         let checkpoint_id = CheckpointId::parse("k1").unwrap();
         let identity = Identity { checkpoint_id, boot_counter, info };

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -83,7 +84,7 @@ pub struct AgentInfo {
     /// Attributes for placement.
     pub attributes: Vec<Attribute>,
     /// Resources of the command line, without reservations by operation and volumes.
-    pub resources: Vec<Resource>,
+    pub resources: Arc<[Resource]>,
 }
 
 /// One attribute of an agent.

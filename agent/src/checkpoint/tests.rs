@@ -104,7 +104,7 @@ fn info() -> AgentInfo {
         port: 5051,
         version: "1".to_owned(),
         attributes: Vec::new(),
-        resources: Vec::new(),
+        resources: [].into(),
     }
 }
 

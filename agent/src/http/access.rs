@@ -77,7 +77,8 @@ pub(super) fn seen(mut view: View, viewer: &Viewer<'_>) -> View {
     view.completed_executors.retain(sees_executor);
     view.tasks.retain(sees_task);
     view.completed_tasks.retain(sees_task);
-    view.identity.info.resources.retain(|resource| viewer.sees(resource));
+    let declared = &mut view.identity.info.resources;
+    *declared = declared.iter().filter(|resource| viewer.sees(resource)).cloned().collect();
     view.unavailable.retain(|found| viewer.sees(&found.volume));
     view.disk.retain(|key, _| viewer.sees_role(key.role.as_str()));
     view.pending.retain(|order| viewer.sees_operation(&order.operation));

@@ -72,7 +72,7 @@ pub(crate) fn registration(directory: &str, declared: Vec<Resource>) -> Registra
             port: 5051,
             version: "0.1.0".to_owned(),
             attributes: Vec::new(),
-            resources: declared,
+            resources: declared.into(),
         },
         applied_seq: Seq(0),
         resources_digest: held.digest(),

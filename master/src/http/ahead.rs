@@ -58,7 +58,7 @@ pub(super) fn agents<'a>(
         fetch(info.hostname.as_str());
         fetch(info.host.as_str());
         fetch(info.version.as_str());
-        fetch(info.resources.as_slice());
+        fetch(&*info.resources);
     })
 }
 

@@ -181,7 +181,7 @@ fn registration(applied: &[Operation]) -> Registration {
             port: 5051,
             version: "0.1.0".to_owned(),
             attributes: Vec::new(),
-            resources: declared,
+            resources: declared.into(),
         },
         applied_seq: Seq(applied.len() as u64),
         resources_digest: held.digest(),

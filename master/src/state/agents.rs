@@ -289,6 +289,7 @@ impl State {
         if let Some(like) = neighbour.filter(|it| it.info.resources == agent.info.resources) {
             agent.total = agent.total.shared_with(&like.base);
             agent.base = like.base.clone();
+            Arc::make_mut(&mut agent.info).resources = Arc::clone(&like.info.resources);
         }
     }
 

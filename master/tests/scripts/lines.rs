@@ -319,7 +319,7 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
             port: 5051,
             version: "0.1.0".to_owned(),
             attributes: Vec::new(),
-            resources: declares,
+            resources: declares.into(),
         },
         applied_seq: Seq(line.number("applied", 0)),
         resources_digest: match line.named.get("digest") {

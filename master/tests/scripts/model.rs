@@ -203,7 +203,7 @@ impl Play {
                 port: 5051,
                 version: "0.1.0".to_owned(),
                 attributes: Vec::new(),
-                resources: list(DECLARED),
+                resources: list(DECLARED).into(),
             },
             applied_seq: Seq(self.carried_out() as u64),
             resources_digest: self.held.digest(),

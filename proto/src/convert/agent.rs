@@ -263,7 +263,7 @@ impl From<&AgentInfo> for wire::AgentInfo {
             port: info.port.into(),
             version: info.version.clone(),
             attributes: info.attributes.iter().map(attribute::to_wire).collect(),
-            resources: list_to_wire(&info.resources, Format::Post),
+            resources: list_to_wire(&*info.resources, Format::Post),
         }
     }
 }
@@ -278,7 +278,7 @@ impl TryFrom<wire::AgentInfo> for AgentInfo {
             port: u16::try_from(info.port).map_err(|_| InvalidWire::Port { found: info.port })?,
             version: info.version,
             attributes: attribute::list_from_wire(info.attributes)?,
-            resources: list_from_wire("resources", info.resources)?,
+            resources: list_from_wire("resources", info.resources)?.into(),
         })
     }
 }

@@ -153,7 +153,7 @@ mod tests {
             port: 5061,
             version: String::new(),
             attributes: parse::attributes("rack:r1").unwrap(),
-            resources: Vec::new(),
+            resources: [].into(),
         }
     }
 

@@ -138,7 +138,7 @@ pub(super) fn registration() -> Registration {
                 .into_iter()
                 .map(|value| Attribute { name: "a".into(), value })
                 .collect(),
-            resources: samples(),
+            resources: samples().into(),
         },
         applied_seq: Seq(2),
         resources_digest: u128::MAX - 1,
