@@ -1,8 +1,9 @@
-//! A way past the HTTP library for streams that many share. Clients of Mesos need each record in a
-//! chunk of its own (`spec/clients.md` 1), and the library makes one chunk of whatever it is
-//! given: it would frame and copy each record for each reader. So such an answer brings its chunks
-//! along, and they go to the socket as they are, after the head and before the last chunk, which
-//! stay the library's like all else. Must not know what is told. Next: `server.rs`.
+//! A way past the HTTP library for streams of records. Clients of Mesos need each record in a chunk
+//! of its own (`spec/clients.md` 1), and the library makes one chunk of whatever it is given: it
+//! would frame and copy each record for each reader, and keep the room of the largest for as long
+//! as the connection lasts. So such an answer brings its chunks along, and they go to the socket as
+//! they are, after the head and before the last chunk, which stay the library's like all else. Must
+//! not know what is told. Next: `server.rs`.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -11,11 +12,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use axum::body::{Body, BodyDataStream};
+use axum::body::{Body, BodyDataStream, HttpBody as _};
 use axum::response::Response;
 use bytes::{Buf as _, Bytes};
-use futures::{Stream, StreamExt as _, stream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::Version;
+use http::header::CONTENT_LENGTH;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
@@ -74,10 +76,11 @@ impl Bypass {
         Wire { stream, bypass: self.clone() }
     }
 
-    /// The answer as the library gets it: without its chunks, if it has any.
+    /// The answer as the library gets it: without its chunks, if it has any, and never in one large
+    /// piece.
     pub(super) fn divert(self, answer: Response) -> Response {
         if answer.extensions().get() != Some(&Framing::Chunks) {
-            return answer;
+            return cut(answer);
         }
         answer.map(|body| {
             // The library asks for the body when it has the head, and sends that before it flushes.
@@ -93,6 +96,19 @@ impl Bypass {
             Body::from_stream(stream::once(passing).filter_map(std::future::ready))
         })
     }
+}
+
+/// The same answer of a known length, in pieces that the library may copy.
+fn cut(mut answer: Response) -> Response {
+    let is_large = |bytes: &u64| *bytes > GATHERED_BYTES_MAX as u64;
+    let Some(bytes) = answer.body().size_hint().exact().filter(is_large) else { return answer };
+    answer.headers_mut().insert(CONTENT_LENGTH, bytes.into());
+    let pieces = |whole: Bytes| {
+        let starts = (0..whole.len()).step_by(GATHERED_BYTES_MAX);
+        let piece = move |at| whole.slice(at..whole.len().min(at + GATHERED_BYTES_MAX));
+        stream::iter(starts.map(piece).map(Ok::<_, axum::Error>))
+    };
+    answer.map(|body| Body::from_stream(body.into_data_stream().map_ok(pieces).try_flatten()))
 }
 
 impl Passing {
@@ -259,6 +275,17 @@ mod tests {
     async fn an_old_client_gets_no_chunks() {
         let answer = exchange(4096, "GET / HTTP/1.0\r\n\r\n".to_owned()).await;
         assert_eq!(answer, "HTTP/1.0 200 OK\r\n\r\noneand anotherlast");
+    }
+
+    #[tokio::test]
+    async fn large_answer_comes_in_pieces_and_says_its_length() {
+        let whole: Vec<u8> = (0..=250).cycle().take(2 * GATHERED_BYTES_MAX + 1).collect();
+        let answer = Bypass::default().divert(Response::new(whole.clone().into()));
+        assert_eq!(answer.headers()[CONTENT_LENGTH], whole.len().to_string());
+        let pieces: Vec<Bytes> = answer.into_body().into_data_stream().try_collect().await.unwrap();
+        let lengths: Vec<usize> = pieces.iter().map(Bytes::len).collect();
+        assert_eq!(lengths, [GATHERED_BYTES_MAX, GATHERED_BYTES_MAX, 1]);
+        assert_eq!(pieces.concat(), whole);
     }
 
     #[tokio::test(start_paused = true)]

@@ -313,7 +313,7 @@ async fn serve(
         // A stream of HTTP/2 keeps the room of this future for as long as its answer lasts.
         Box::pin(async move {
             let answer = service.answer(request, source).await?;
-            Ok::<_, Infallible>(ends.last(seen.watch(bypass.divert(answer), version), version))
+            Ok::<_, Infallible>(ends.last(bypass.divert(seen.watch(answer, version)), version))
         })
     });
     let mut builder = patience::server();

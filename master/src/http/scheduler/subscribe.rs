@@ -2,12 +2,9 @@
 //! goes away lets the stream's queue go, and so the leader learns of it. Must not know what the
 //! events mean. Next: `encode.rs`.
 
-use std::convert::Infallible;
-
-use axum::body::{Body, Bytes};
 use axum::response::Response;
 use edge::media::Media;
-use futures::stream;
+use futures::{StreamExt as _, stream};
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use proto::convert;
@@ -16,6 +13,7 @@ use raft::runtime::random;
 use resources::id::{FrameworkId, StreamId};
 use tokio::sync::mpsc;
 
+use super::super::bypass::Framing;
 use super::super::error::Failure;
 use super::super::incoming::Incoming;
 use super::super::{App, answers};
@@ -49,7 +47,8 @@ pub(super) async fn open(
     // The id of the leader is that of the cluster's record, which cannot change under a stream.
     let view = app.view(incoming, Consistency::Stale).await?;
     let master = answers::master(&view, &app.config).get_master.and_then(|get| get.master_info);
-    Ok(respond(source, &stream_id, Encoder::new(media, master)))
+    let framing = Framing::of(incoming.head.version);
+    Ok(respond(source, &stream_id, Encoder::new(media, master), framing))
 }
 
 /// What the leader is asked, or why the framework is not admitted, which its stream says.
@@ -96,18 +95,18 @@ impl Source {
     }
 }
 
-fn respond(source: Source, stream_id: &StreamId, encoder: Encoder) -> Response {
+fn respond(source: Source, stream_id: &StreamId, encoder: Encoder, framing: Framing) -> Response {
     let media = encoder.media();
     let records = stream::unfold((source, encoder), |(mut source, mut encoder)| async move {
         loop {
             let event = source.next().await?;
             // What is nothing for the wire is a word to the encoder.
             if let Some(record) = encoder.record(event) {
-                return Some((Ok::<Bytes, Infallible>(record), (source, encoder)));
+                return Some((record, (source, encoder)));
             }
         }
     });
-    let mut response = Response::new(Body::from_stream(records));
+    let mut response = framing.answer(records.flat_map(move |it| stream::iter(framing.around(it))));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, media.header());
     if let Ok(value) = HeaderValue::from_str(stream_id.as_str()) {
