@@ -1,23 +1,23 @@
-//! A text that is copied far more often than it is made: names and ids. A short one stands in
-//! the value itself, a longer one behind a counter, so that no copy allocates. Knows nothing of
-//! what the texts mean. Next: `id.rs`.
+//! A text that is copied far more often than it is made: names and ids. One of up to 16 bytes
+//! stands in the value itself, a longer one behind a counter, so that no copy allocates. Knows
+//! nothing of what the texts mean. Next: `id.rs`.
 
 use std::borrow::Borrow;
 use std::fmt;
 use std::ops::Deref;
 
+use lean_string::LeanStr;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use smol_str::SmolStr;
 
 /// An immutable text whose clones share it.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Text(SmolStr);
+pub struct Text(LeanStr);
 
 impl Text {
     /// A copy of the text.
     pub fn new(text: impl AsRef<str>) -> Self {
-        Self(SmolStr::new(text))
+        Self(LeanStr::from(text.as_ref()))
     }
     /// The text.
     #[must_use]
@@ -54,13 +54,13 @@ impl From<&str> for Text {
 
 impl From<String> for Text {
     fn from(text: String) -> Self {
-        Self(text.into())
+        Self::new(text)
     }
 }
 
 impl From<Text> for String {
     fn from(text: Text) -> Self {
-        text.0.into()
+        text.as_str().to_owned()
     }
 }
 

@@ -57,7 +57,7 @@ fn crates_depend_downwards_only() {
     }
     let vocabulary = keys(&manifest("resources"), "dependencies");
     if !vocabulary.iter().all(|name| {
-        ["rpds", "serde", "smol_str", "thiserror", "twox-hash"].contains(&name.as_str())
+        ["lean_string", "rpds", "serde", "thiserror", "twox-hash"].contains(&name.as_str())
     }) {
         found.push(format!("resources depends on {vocabulary:?}"));
     }
