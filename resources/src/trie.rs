@@ -199,7 +199,7 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
             return;
         };
         branch.take(turn(bytes, branch.at()));
-        if branch.turns.is_power_of_two() {
+        if branch.len() == 1 {
             let mut left = branch.children_mut(0)[0].take();
             left.iter_mut().for_each(|left| left.comes_after(from));
             *slot = left;

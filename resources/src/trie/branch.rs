@@ -19,8 +19,8 @@ pub(super) enum Node<K, V> {
 pub(super) struct Branch<K, V> {
     /// The step: half a byte, the upper half of the first byte is step 0.
     pub(super) at: u32,
-    /// How keys go on, one bit for each turn that one of them takes.
-    pub(super) turns: u32,
+    /// How keys go on.
+    pub(super) turns: Turns,
     /// The steps since the branch above, in which all keys are the same, if they are so few.
     pub(super) since: u32,
     /// How many entries are below.
@@ -30,11 +30,29 @@ pub(super) struct Branch<K, V> {
     pub(super) children: Arc<[Slot<K, V>]>,
 }
 
+/// One bit for each turn that a key takes. The end stands apart as a flag, whose spare values
+/// tell what is in a slot: that saves a word in each.
+#[derive(Clone, Copy)]
+pub(super) struct Turns {
+    halves: u16,
+    has_end: bool,
+}
+
+impl Turns {
+    #[expect(clippy::cast_possible_truncation, reason = "there are 17 turns")]
+    pub(super) const fn of(bits: u32) -> Self {
+        Self { halves: (bits >> 1) as u16, has_end: bits & 1 == 1 }
+    }
+    const fn bits(self) -> u32 {
+        (self.halves as u32) << 1 | self.has_end as u32
+    }
+}
+
 /// Turns that there are: the end of a key, and every half of a byte.
 const TURNS: usize = 17;
 /// The sizes by which a branch grows before it has room for all turns. Names mostly differ in a
-/// decimal digit, or in one of the six letters of a hexadecimal one.
-const ROOMS: [usize; 3] = [4, 6, 10];
+/// decimal digit, or in one of the six letters of a hexadecimal one; resources in three letters.
+const ROOMS: [usize; 4] = [3, 4, 6, 10];
 /// Steps that `Branch::since` has room for.
 const SINCE_MAX: usize = 8;
 
@@ -69,17 +87,17 @@ impl<K, V> Branch<K, V> {
     }
     /// Where a turn stands among the children, or would.
     pub(super) const fn position(&self, turn: u32) -> usize {
-        (self.turns & (turn - 1)).count_ones() as usize
+        (self.turns.bits() & (turn - 1)).count_ones() as usize
     }
     pub(super) fn position_of(&self, key: &[u8]) -> Option<usize> {
         let turn = turn(key, self.at());
-        (self.turns & turn != 0).then(|| self.position(turn))
+        (self.turns.bits() & turn != 0).then(|| self.position(turn))
     }
     pub(super) fn child(&self, key: &[u8]) -> Option<&Node<K, V>> {
         self.children[self.position_of(key)?].as_ref()
     }
     pub(super) const fn len(&self) -> usize {
-        self.turns.count_ones() as usize
+        self.turns.bits().count_ones() as usize
     }
     /// Some key below.
     pub(super) fn any_key(&self) -> Option<&K> {
@@ -128,7 +146,7 @@ impl<K: Clone, V: Clone> Branch<K, V> {
         let children = self.children_mut(len + 1);
         children[position..=len].rotate_right(1);
         children[position] = Some(child);
-        self.turns |= turn;
+        self.turns = Turns::of(self.turns.bits() | turn);
         self.entries += 1;
     }
     /// Takes the entry at a turn out.
@@ -137,7 +155,7 @@ impl<K: Clone, V: Clone> Branch<K, V> {
         let children = self.children_mut(0);
         children[position] = None;
         children[position..len].rotate_left(1);
-        self.turns &= !turn;
+        self.turns = Turns::of(self.turns.bits() & !turn);
         self.entries -= 1;
     }
 }
@@ -173,7 +191,7 @@ impl<K: TrieKey, V> Node<K, V> {
         let children = if own < theirs { [leaf, other] } else { [other, leaf] };
         let at = u32::try_from(at).expect("a key is shorter than 2 GiB");
         let children = Arc::new(children.map(Some));
-        Self::Branch(Branch { at, turns: own | theirs, since, entries, children })
+        Self::Branch(Branch { at, turns: Turns::of(own | theirs), since, entries, children })
     }
     /// The branch above is at the step before `from` now.
     pub(super) fn comes_after(&mut self, from: usize) {

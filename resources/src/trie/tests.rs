@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
+use super::branch::Turns;
 use super::*;
 use crate::identity::Key;
 
@@ -86,7 +87,7 @@ fn a_long_chain_ends_without_a_deep_stack() {
     let mut node: Node<Key, u32> = leaf();
     for at in (0..DEPTH).rev() {
         let (entries, children) = (node.entries() + 1, Arc::new([Some(leaf()), Some(node)]));
-        node = Node::Branch(Branch { at, turns: 3, since: 0, entries, children });
+        node = Node::Branch(Branch { at, turns: Turns::of(3), since: 0, entries, children });
     }
     let trie = Trie { root: Some(node) };
     let clone = trie.clone();
