@@ -50,7 +50,7 @@ pub enum Conflict {
 
 /// Kind and root of the disk that a resource lies on; none for the work directory itself.
 pub(crate) fn root_of(work_dir: &Path, resource: &Resource) -> Option<(DiskSourceKind, PathBuf)> {
-    let DiskSource { kind, root, .. } = resource.disk.as_ref()?.source.as_ref()?;
+    let DiskSource { kind, root, .. } = resource.disk_source()?;
     // `join` keeps an absolute root as it is.
     Some((*kind, work_dir.join(root.as_deref().unwrap_or_default())))
 }

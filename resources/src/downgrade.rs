@@ -107,7 +107,7 @@ fn disk(disk: &Disk) -> DiskForm {
                 .to_owned(),
             ),
         }),
-        source: disk.source.as_ref().map(disk_source),
+        source: disk.source.as_deref().map(disk_source),
     }
 }
 

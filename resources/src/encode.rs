@@ -111,7 +111,7 @@ impl Encoder {
                 encoder.0.extend(range.begin.to_be_bytes());
                 encoder.0.extend(range.end.to_be_bytes());
             }),
-            Value::Set(set) => self.list(&set.0, |encoder, item| encoder.text(item)),
+            Value::Set(set) => self.list(&*set.0, |encoder, item| encoder.text(item)),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! The shared vocabulary of Holdfast and its arithmetic. Pure: no clock, randomness, hash map,
 //! float arithmetic, lock, thread, `async` or I/O.
 //!
-//! Reading order: [`text`], [`id`], [`time`], [`role`], [`value`], [`stack`], [`resource`]
-//! (text: `display.rs`), [`form`] (the three wire formats; in by `upgrade.rs`, out by
-//! `downgrade.rs`, leniency in `lenient.rs`), [`opaque`], [`framework`], [`task`],
+//! Reading order: [`text`], [`id`], [`time`], [`role`], [`value`], `short.rs`, [`stack`],
+//! [`resource`] (text: `display.rs`), [`form`] (the three wire formats; in by `upgrade.rs`, out
+//! by `downgrade.rs`, leniency in `lenient.rs`), [`opaque`], [`framework`], [`task`],
 //! [`kill_policy`], [`operation`], [`validate`] (the rules: `rules.rs`, [`framework_rules`],
 //! [`task_rules`], [`capability`]; quotes in messages: [`brief`]), [`collection`] (key:
 //! `identity.rs`, `encode.rs`; hash: [`digest`]), [`trie`] and [`persistent`] (the trees that
@@ -51,6 +51,7 @@ pub mod quota;
 pub mod resource;
 pub mod role;
 mod rules;
+mod short;
 pub mod stable;
 pub mod stack;
 pub mod task;

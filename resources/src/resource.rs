@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::id::{Principal, ProviderId, VolumeId};
 use crate::role::Role;
+use crate::short::Short;
 use crate::stack::Stack;
 use crate::text::Text;
 use crate::value::Value;
@@ -123,7 +124,7 @@ impl Resource {
     /// Physical origin; none also for the agent's work directory.
     #[must_use]
     pub fn disk_source(&self) -> Option<&DiskSource> {
-        self.disk.as_ref()?.source.as_ref()
+        self.disk.as_ref()?.source.as_deref()
     }
     /// Whether it goes to others only as a whole: volumes, MOUNT, BLOCK, RAW with an id.
     #[must_use]
@@ -193,9 +194,9 @@ pub enum ReservationKind {
 }
 
 /// A multiset of labels, kept sorted.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(from = "Vec<Label>", into = "Vec<Label>")]
-pub struct Labels(Box<[Label]>);
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(from = "Vec<Label>")]
+pub struct Labels(Short<Label>);
 
 /// One label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -223,13 +224,19 @@ impl Labels {
 impl From<Vec<Label>> for Labels {
     fn from(mut labels: Vec<Label>) -> Self {
         labels.sort();
-        Self(labels.into())
+        Self(labels.into_iter().collect())
     }
 }
 
 impl From<Labels> for Vec<Label> {
     fn from(labels: Labels) -> Self {
-        labels.0.into()
+        labels.0.to_vec()
+    }
+}
+
+impl Serialize for Labels {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.as_slice())
     }
 }
 
@@ -238,7 +245,7 @@ impl From<Labels> for Vec<Label> {
 pub struct Disk {
     /// Where it physically comes from; none means the agent's work directory (ROOT).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub source: Option<DiskSource>,
+    pub source: Option<Box<DiskSource>>,
     /// Presence makes it a persistent volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistence: Option<Persistence>,

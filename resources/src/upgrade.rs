@@ -122,11 +122,11 @@ fn set_value(items: &[String]) -> Result<ItemSet, InvalidResource> {
             return Err(InvalidResource::SetDuplicate { item: item.clone() });
         }
     }
-    Ok(ItemSet(set))
+    Ok(set.into())
 }
 
 fn disk(form: &DiskForm) -> Result<Disk, InvalidResource> {
-    let source = form.source.as_ref().map(disk_source).transpose()?;
+    let source = form.source.as_ref().map(disk_source).transpose()?.map(Box::new);
     let volume = form.volume.as_ref().map(volume_mount).transpose()?;
     let persistence = match &form.persistence {
         None => None,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -108,10 +109,10 @@ pub struct Range {
     pub end: u64,
 }
 
-/// Disjoint, coalesced intervals in ascending order.
+/// Disjoint, coalesced intervals in ascending order. Copies share them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "Vec<Range>", into = "Vec<Range>")]
-pub struct Ranges(Vec<Range>);
+pub struct Ranges(Arc<Vec<Range>>);
 
 impl Ranges {
     /// Sorts, and joins what overlaps or touches. Inverted intervals hold no number and vanish.
@@ -129,7 +130,7 @@ impl Ranges {
                 _ => joined.push(range),
             }
         }
-        Self(joined)
+        Self(Arc::new(joined))
     }
     /// The intervals.
     #[must_use]
@@ -158,14 +159,14 @@ impl Ranges {
     /// All numbers of both.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
-        Self::from_unsorted(self.0.iter().chain(&other.0).copied().collect())
+        Self::from_unsorted(self.0.iter().chain(other.as_slice()).copied().collect())
     }
     /// The numbers that are not in `other`.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Self {
         let mut left = Vec::with_capacity(self.0.len());
         let mut cuts = other.0.iter().peekable();
-        for range in &self.0 {
+        for range in self.as_slice() {
             let mut begin = Some(range.begin);
             while let (Some(first), Some(cut)) = (begin, cuts.peek()) {
                 if cut.end < first {
@@ -184,7 +185,7 @@ impl Ranges {
                 left.push(Range { begin, end: range.end });
             }
         }
-        Self(left)
+        Self(Arc::new(left))
     }
 }
 
@@ -196,7 +197,7 @@ impl From<Vec<Range>> for Ranges {
 
 impl From<Ranges> for Vec<Range> {
     fn from(ranges: Ranges) -> Self {
-        ranges.0
+        Arc::unwrap_or_clone(ranges.0)
     }
 }
 
@@ -212,10 +213,16 @@ impl fmt::Display for Ranges {
     }
 }
 
-/// A set of items.
+/// A set of items. Copies share them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct ItemSet(pub BTreeSet<String>);
+pub struct ItemSet(pub Arc<BTreeSet<String>>);
+
+impl From<BTreeSet<String>> for ItemSet {
+    fn from(items: BTreeSet<String>) -> Self {
+        Self(Arc::new(items))
+    }
+}
 
 /// `{sda, sdb}`.
 impl fmt::Display for ItemSet {
@@ -229,7 +236,7 @@ impl fmt::Display for ItemSet {
     }
 }
 
-/// The value of one resource.
+/// The value of one resource: two words, whichever kind it is.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Value {
     /// An amount.
@@ -310,7 +317,7 @@ impl Value {
         match (self, other) {
             (Self::Scalar(left), Self::Scalar(right)) => Self::Scalar(left.saturating_add(*right)),
             (Self::Ranges(left), Self::Ranges(right)) => Self::Ranges(left.union(right)),
-            (Self::Set(left), Self::Set(right)) => Self::Set(ItemSet(&left.0 | &right.0)),
+            (Self::Set(left), Self::Set(right)) => Self::Set((&*left.0 | &*right.0).into()),
             (Self::Scalar(_) | Self::Ranges(_) | Self::Set(_), _) => self.clone(),
         }
     }
@@ -320,7 +327,7 @@ impl Value {
         match (self, other) {
             (Self::Scalar(left), Self::Scalar(right)) => Self::Scalar(left.saturating_sub(*right)),
             (Self::Ranges(left), Self::Ranges(right)) => Self::Ranges(left.difference(right)),
-            (Self::Set(left), Self::Set(right)) => Self::Set(ItemSet(&left.0 - &right.0)),
+            (Self::Set(left), Self::Set(right)) => Self::Set((&*left.0 - &*right.0).into()),
             (Self::Scalar(_) | Self::Ranges(_) | Self::Set(_), _) => self.clone(),
         }
     }

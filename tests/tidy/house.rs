@@ -57,7 +57,8 @@ fn crates_depend_downwards_only() {
     }
     let vocabulary = keys(&manifest("resources"), "dependencies");
     if !vocabulary.iter().all(|name| {
-        ["lean_string", "rpds", "serde", "thiserror", "twox-hash"].contains(&name.as_str())
+        ["lean_string", "rpds", "serde", "thiserror", "triomphe", "twox-hash"]
+            .contains(&name.as_str())
     }) {
         found.push(format!("resources depends on {vocabulary:?}"));
     }

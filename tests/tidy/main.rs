@@ -22,7 +22,17 @@ const LINE_COLUMNS_MAX: usize = 100;
 const PURE: [(&str, &[&str]); 5] = [
     (
         "resources/src/lib.rs",
-        &["lean_string", "rpds", "serde", "thiserror", "twox_hash", "crate", "super", "self"],
+        &[
+            "lean_string",
+            "rpds",
+            "serde",
+            "thiserror",
+            "triomphe",
+            "twox_hash",
+            "crate",
+            "super",
+            "self",
+        ],
     ),
     (
         "master/src/state/mod.rs",

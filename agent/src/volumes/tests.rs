@@ -30,7 +30,7 @@ fn volume(source: Option<(DiskSourceKind, &Path)>) -> Resource {
         vendor: None,
     });
     let disk = Disk {
-        source,
+        source: source.map(Box::new),
         persistence: Some(Persistence { id: "v1".parse().unwrap(), principal: None }),
         volume: Some(VolumeMount { container_path: "data".to_owned(), mode: VolumeMode::Rw }),
     };

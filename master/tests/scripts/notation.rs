@@ -24,7 +24,7 @@ fn resource(text: &str) -> Resource {
     let (name, value) = levels.next().unwrap().split_once(':').unwrap();
     let source = source.map(disk_source);
     let disk = (source.is_some() || volume.is_some()).then(|| Disk {
-        source,
+        source: source.map(Box::new),
         persistence: volume
             .map(|(id, _)| Persistence { id: VolumeId::parse(id).unwrap(), principal: None }),
         volume: volume.map(|(_, path)| VolumeMount {

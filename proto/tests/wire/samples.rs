@@ -1,5 +1,7 @@
 //! Domain values with everything in them that the wire can carry.
 
+use std::collections::BTreeSet;
+
 use resources::id::{
     AgentId, CheckpointId, ClusterId, Incarnation, OperationId, Principal, Seq, Term, VolumeId,
 };
@@ -41,14 +43,14 @@ fn reservation(kind: ReservationKind, role: &str) -> Reservation {
 /// A volume on a PATH disk with everything that a resource can have.
 pub(super) fn volume() -> Resource {
     let disk = Disk {
-        source: Some(DiskSource {
+        source: Some(Box::new(DiskSource {
             kind: DiskSourceKind::Path,
             root: Some("/data".into()),
             id: Some("id".into()),
             metadata: vec![Label { key: "m".into(), value: None }].into(),
             profile: Some("fast".into()),
             vendor: Some("org".into()),
-        }),
+        })),
         persistence: Some(Persistence {
             id: VolumeId::parse("v1").unwrap(),
             principal: Some(Principal::new("ops")),
@@ -68,7 +70,7 @@ pub(super) fn volume() -> Resource {
 pub(super) fn samples() -> Vec<Resource> {
     let ranges =
         Ranges::from_unsorted(vec![Range { begin: 1, end: 5 }, Range { begin: 7, end: u64::MAX }]);
-    let items = ItemSet(["b".to_owned(), "a".to_owned()].into());
+    let items = ItemSet::from(BTreeSet::from(["b".to_owned(), "a".to_owned()]));
     let cpus = plain("cpus", Value::Scalar(Scalar::from_milli(1)));
     vec![
         cpus.clone(),

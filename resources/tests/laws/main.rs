@@ -234,7 +234,8 @@ proptest! {
         let text = ranges.to_string();
         prop_assert_eq!(parse::value(&text), Ok(ParsedValue::Ranges(ranges)));
         let text = items.to_string();
-        prop_assert_eq!(parse::value(&text), Ok(ParsedValue::Set(items.0.into_iter().collect())));
+        let items = items.0.iter().cloned().collect();
+        prop_assert_eq!(parse::value(&text), Ok(ParsedValue::Set(items)));
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub(crate) fn ranges() -> impl Strategy<Value = Ranges> {
 }
 
 pub(crate) fn items() -> impl Strategy<Value = ItemSet> {
-    btree_set("[a-e]", 1..4).prop_map(ItemSet)
+    btree_set("[a-e]", 1..4).prop_map(ItemSet::from)
 }
 
 pub(crate) fn labels() -> impl Strategy<Value = Labels> {
@@ -88,7 +88,7 @@ pub(crate) fn source() -> impl Strategy<Value = Option<DiskSource>> {
 pub(crate) fn volume_disk(source: Option<DiskSource>, id: &str) -> Disk {
     let principal = Some(Principal::new("ops"));
     Disk {
-        source,
+        source: source.map(Box::new),
         persistence: Some(Persistence { id: VolumeId::parse(id).expect("a valid id"), principal }),
         volume: Some(VolumeMount { container_path: "data".to_owned(), mode: VolumeMode::Rw }),
     }
@@ -98,7 +98,7 @@ pub(crate) fn disk() -> impl Strategy<Value = Resource> {
     let volume = proptest::option::of((prop_oneof![Just("v1"), Just("v2")], any::<bool>()));
     (scalar(), stack(), source(), volume).prop_map(|(size, reservations, source, volume)| {
         let mut disk = Resource::plain("disk", Value::Scalar(size));
-        let plain = |source| Disk { source: Some(source), ..Disk::default() };
+        let plain = |source| Disk { source: Some(Box::new(source)), ..Disk::default() };
         disk.disk = source.clone().map(plain).map(Arc::new);
         if let Some((id, shared)) = volume.filter(|_| !reservations.is_empty()) {
             disk.disk = Some(volume_disk(source, id).into());

@@ -28,7 +28,7 @@ impl Rig {
     }
     pub(crate) fn volume(&self, id: &str, mb: i64) -> Resource {
         let mut volume = self.reserved(mb);
-        let source = volume.disk_source().cloned();
+        let source = volume.disk_source().cloned().map(Box::new);
         let disk = Disk {
             source,
             persistence: Some(Persistence { id: id.parse().unwrap(), principal: None }),

@@ -1,0 +1,93 @@
+//! A list that mostly has one element, which then needs no memory of its own: the levels of a
+//! stack, the labels of a level. Compares and hashes as the slice that it is. Knows nothing
+//! of its elements. Next: `stack.rs`.
+
+use std::cmp::Ordering;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::ops::Deref;
+use std::slice;
+
+/// An immutable list.
+#[derive(Clone)]
+pub(crate) enum Short<T> {
+    One(T),
+    /// None, or several.
+    Other(Box<[T]>),
+}
+
+impl<T> Default for Short<T> {
+    fn default() -> Self {
+        Self::Other(Box::default())
+    }
+}
+
+impl<T> Deref for Short<T> {
+    type Target = [T];
+    fn deref(&self) -> &[T] {
+        match self {
+            Self::One(only) => slice::from_ref(only),
+            Self::Other(all) => all,
+        }
+    }
+}
+
+impl<T> FromIterator<T> for Short<T> {
+    fn from_iter<I: IntoIterator<Item = T>>(all: I) -> Self {
+        let mut all = all.into_iter().fuse();
+        match (all.next(), all.next()) {
+            (Some(only), None) => Self::One(only),
+            (first, second) => Self::Other(first.into_iter().chain(second).chain(all).collect()),
+        }
+    }
+}
+
+impl<T: PartialEq> PartialEq for Short<T> {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
+impl<T: Eq> Eq for Short<T> {}
+
+impl<T: Ord> PartialOrd for Short<T> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<T: Ord> Ord for Short<T> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (**self).cmp(other)
+    }
+}
+
+impl<T: Hash> Hash for Short<T> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (**self).hash(hasher);
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Short<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (**self).fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn it_is_its_slice(left in vec(0..3_u8, 0..4), right in vec(0..3_u8, 0..4)) {
+            let [own, other] = [&left, &right].map(|list| Short::from_iter(list.clone()));
+            prop_assert_eq!(&*own, &*left);
+            prop_assert_eq!(own.cmp(&other), left.cmp(&right));
+            prop_assert_eq!(own == other, left == right);
+        }
+    }
+}
