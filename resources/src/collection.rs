@@ -8,25 +8,23 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::exchange::Exchange;
 use crate::id::VolumeId;
-use crate::identity::{Held, Key};
+use crate::identity::{Held, Key, identity};
 use crate::resource::Resource;
 use crate::role::Role;
 use crate::stack::Stack;
-use crate::trie::Trie;
-use crate::value::Value;
+use crate::trie::{Trie, TrieKey as _};
 
 /// A set of resources. What may merge is merged; what may not (volumes, MOUNT, BLOCK and RAW
 /// with an id) stands side by side; a shared volume is one entry with a number of shares.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<(Resource, u64)>", into = "Vec<(Resource, u64)>")]
 pub struct Resources {
-    held: Trie<Key, Arc<Held>>,
+    held: Trie<Held, ()>,
 }
 
 impl Resources {
@@ -47,81 +45,73 @@ impl Resources {
     }
     /// The separate objects. A shared volume comes once, equal indivisible ones each.
     pub fn iter(&self) -> impl Iterator<Item = &Resource> {
-        self.held.values().flat_map(|held| held.objects())
+        self.held().flat_map(|held| held.objects())
     }
     /// The separate objects, a shared volume as many times as it has shares: what makes an
     /// equal set when each is added.
     pub fn iter_with_shares(&self) -> impl Iterator<Item = &Resource> {
-        self.held.values().flat_map(|held| (0..held.count).map(|_| &held.resource))
+        self.held().flat_map(|held| (0..held.count).map(|_| &*held.resource))
     }
     /// The entries: a resource, and its shares or equal copies.
     pub fn entries(&self) -> impl Iterator<Item = (&Resource, u64)> {
-        self.held.values().map(|held| (&held.resource, held.count))
+        self.held().map(|held| (&*held.resource, held.count))
     }
 
     /// Adds one. Nameless and empty ones are ignored. Where an equal volume stands already,
     /// the mount and the creator of the first one stay.
     pub fn add(&mut self, resource: &Resource) {
-        self.add_counted(Key::of(resource), resource, 1);
+        self.add_counted(resource, 1, || Held::new(resource, 1));
     }
     /// Adds every element of another set.
     pub fn add_all(&mut self, other: &Self) {
-        for (key, held) in other.held.iter() {
-            match self.held.contains_key(key) {
-                true => self.add_counted(key.clone(), &held.resource, held.count),
-                false => self.held.insert(key.clone(), Arc::clone(held)),
-            }
+        if self.is_empty() {
+            return self.clone_from(other);
+        }
+        for held in other.held() {
+            self.add_counted(&held.resource, held.count, || held.clone());
         }
     }
-    fn add_counted(&mut self, key: Key, resource: &Resource, count: u64) {
+    /// `entry` is that of the resource, should it have none yet.
+    fn add_counted(&mut self, resource: &Resource, count: u64, entry: impl FnOnce() -> Held) {
         if resource.is_nothing() || count == 0 {
             return;
         }
-        if let Some(held) = self.held.get_mut(&key).map(Arc::make_mut) {
-            if resource.is_counted() {
-                held.count = held.count.saturating_add(count);
-            } else {
-                held.resource.value = held.resource.value.add(&resource.value);
-            }
-        } else {
-            let held = Held { resource: resource.clone(), count };
-            self.held.insert(key, Arc::new(held));
+        let key = identity(resource);
+        match self.held.entry_mut(&key) {
+            Some((held, ())) => held.add(resource, count),
+            None => self.held.insert_at(&key, entry(), ()),
         }
     }
 
     /// Subtracts one. What is not there is not subtracted; a rest that is empty or negative
     /// vanishes; an indivisible one goes as a whole or not at all.
     pub fn subtract(&mut self, resource: &Resource) {
-        self.subtract_counted(&Key::of(resource), resource, 1);
+        self.subtract_counted(resource, 1);
     }
     /// Subtracts every element of another set.
     pub fn subtract_all(&mut self, other: &Self) {
-        for (key, held) in other.held.iter() {
-            self.subtract_counted(key, &held.resource, held.count);
+        if self.held.is_clone_of(&other.held) {
+            *self = Self::new();
+            return;
+        }
+        for held in other.held() {
+            self.subtract_counted(&held.resource, held.count);
         }
     }
-    fn subtract_counted(&mut self, key: &Key, resource: &Resource, count: u64) {
-        let Some(held) = self.held.get(key) else { return };
-        let value = &held.resource.value;
-        let (count, value) = if resource.is_counted() {
-            (held.count.saturating_sub(count), None)
-        } else {
-            (held.count, Some(value.subtract(&resource.value)))
-        };
-        if count == 0 || value.as_ref().is_some_and(Value::is_empty) {
-            self.held.remove(key);
-        } else if let Some(held) = self.held.get_mut(key).map(Arc::make_mut) {
-            held.count = count;
-            if let Some(value) = value {
-                held.resource.value = value;
-            }
+    fn subtract_counted(&mut self, resource: &Resource, count: u64) {
+        if self.is_empty() {
+            return;
+        }
+        let key = identity(resource);
+        if let Some(held) = self.at(&key) {
+            self.put(&key, held.without(resource, count));
         }
     }
 
     /// Whether one resource is in it as a whole.
     #[must_use]
     pub fn contains_one(&self, resource: &Resource) -> bool {
-        self.contains_counted(&Key::of(resource), resource, 1)
+        self.contains_counted(resource, 1)
     }
     /// Whether all of another set is in it, as many shares and copies included.
     ///
@@ -133,42 +123,44 @@ impl Resources {
     }
     /// The first entry that another set does not have, or not as much of.
     pub(crate) fn missing_in(&self, available: &Self) -> Option<&Resource> {
-        let mut entries = self.held.iter();
-        let missing = entries
-            .find(|(key, held)| !available.contains_counted(key, &held.resource, held.count));
-        missing.map(|(_, held)| &held.resource)
+        if self.held.is_clone_of(&available.held) {
+            return None;
+        }
+        let missing = self.entries().find(|(it, count)| !available.contains_counted(it, *count));
+        missing.map(|(resource, _)| resource)
     }
-    fn contains_counted(&self, key: &Key, resource: &Resource, count: u64) -> bool {
+    fn contains_counted(&self, resource: &Resource, count: u64) -> bool {
         resource.value.is_empty()
-            || self.held.get(key).is_some_and(|held| held.contains(&resource.value, count))
+            || self.entry_of(resource).is_some_and(|held| held.contains(&resource.value, count))
     }
     /// How often exactly this resource is in it: shares of a shared volume, copies of an equal
     /// indivisible one, 0 for a part of a larger one.
     #[must_use]
     pub fn count(&self, resource: &Resource) -> u64 {
-        let equal = self.held(resource).filter(|held| held.resource.value == resource.value);
+        let equal = self.entry_of(resource).filter(|held| held.resource.value == resource.value);
         equal.map_or(0, |held| held.count)
     }
     /// The entry that this resource would merge into or be subtracted from.
     #[must_use]
     pub fn counterpart(&self, resource: &Resource) -> Option<&Resource> {
-        self.held(resource).map(|held| &held.resource)
+        self.entry_of(resource).map(|held| &*held.resource)
     }
 
     /// A volume by its name: the reservation role and the id.
     #[must_use]
     pub fn find_volume(&self, role: &Role, id: &VolumeId) -> Option<&Resource> {
         let name = Key::of_volume(role, id);
-        self.held.starting_with(&name).next().map(|held| &held.resource)
+        self.held.starting_with(&name).next().map(|(held, ())| &*held.resource)
     }
     /// All persistent volumes, by role and id. The other resources cost nothing.
     pub fn volumes(&self) -> impl Iterator<Item = &Resource> {
-        self.held.starting_with(Key::VOLUMES).flat_map(|held| held.objects())
+        self.held.starting_with(Key::VOLUMES).flat_map(|(held, ())| held.objects())
     }
     /// What is reserved by `stack` or refines it and is of the kind of `like`, but for volumes. The
     /// other resources cost nothing.
     pub fn under(&self, stack: &Stack, like: &Resource) -> Vec<&Resource> {
-        self.held.starting_with(&Key::of_stack(like, stack)).map(|held| &held.resource).collect()
+        let under = self.held.starting_with(&Key::of_stack(like, stack));
+        under.map(|(held, ())| &*held.resource).collect()
     }
     /// Those whose top reservation is for `role`.
     #[must_use]
@@ -201,10 +193,9 @@ impl Resources {
     }
     fn grouped<G: Ord>(&self, group: impl Fn(&Resource) -> Option<G>) -> BTreeMap<G, Self> {
         let mut groups: BTreeMap<G, Self> = BTreeMap::new();
-        for (key, held) in self.held.iter() {
+        for held in self.held() {
             if let Some(group) = group(&held.resource) {
-                let set = groups.entry(group).or_default();
-                set.held.insert(key.clone(), Arc::clone(held));
+                groups.entry(group).or_default().held.insert(held.clone(), ());
             }
         }
         groups
@@ -218,18 +209,13 @@ impl Resources {
     /// each that is kept or each that is left out, whichever are fewer.
     #[must_use]
     pub fn filter(&self, wanted: impl Fn(&Resource) -> bool) -> Self {
-        let (kept, left): (Vec<_>, Vec<_>) =
-            self.held.iter().partition(|(_, held)| wanted(&held.resource));
+        let (kept, left): (Vec<_>, Vec<_>) = self.held().partition(|held| wanted(&held.resource));
         let mut filtered = Self::new();
         if left.len() < kept.len() {
             filtered = self.clone();
-            for (key, _) in left {
-                filtered.held.remove(key);
-            }
+            left.into_iter().for_each(|held| filtered.held.remove(held));
         } else {
-            for (key, held) in kept {
-                filtered.held.insert(key.clone(), Arc::clone(held));
-            }
+            kept.into_iter().for_each(|held| filtered.held.insert(held.clone(), ()));
         }
         filtered
     }
@@ -237,9 +223,10 @@ impl Resources {
     #[must_use]
     pub fn shared_with(&self, other: &Self) -> Self {
         let mut shared = other.clone();
-        for key in other.held.keys().chain(self.held.keys()) {
-            if shared.at(key) != self.at(key) {
-                shared.put(key, self.at(key));
+        for key in other.held().chain(self.held()).map(Held::bytes) {
+            let own = self.at(&key);
+            if shared.at(&key) != own {
+                shared.put(&key, own.cloned());
             }
         }
         shared
@@ -250,36 +237,33 @@ impl Resources {
         let mut changed = Self::new();
         for (resource, count) in self.entries() {
             let resource = change(resource);
-            changed.add_counted(Key::of(&resource), &resource, count);
+            changed.add_counted(&resource, count, || Held::new(&resource, count));
         }
         changed
     }
 
-    fn held(&self, resource: &Resource) -> Option<&Held> {
-        self.held.get(&Key::of(resource)).map(|held| &**held)
+    fn entry_of(&self, resource: &Resource) -> Option<&Held> {
+        if self.is_empty() { None } else { self.at(&identity(resource)) }
     }
-    /// The entry of a key.
-    pub(crate) fn at(&self, key: &Key) -> Option<&Arc<Held>> {
-        self.held.get(key)
+    /// The entry of an identity.
+    pub(crate) fn at(&self, key: &[u8]) -> Option<&Held> {
+        self.held.entry(key).map(|(held, ())| held)
     }
-    /// The entries with their keys, by key.
-    pub(crate) fn keyed(&self) -> impl Iterator<Item = (&Key, &Arc<Held>)> {
-        self.held.iter()
+    /// The entries, by identity.
+    pub(crate) fn held(&self) -> impl Iterator<Item = &Held> {
+        self.held.keys()
     }
-    /// Makes the entry of a key this one, or none.
-    pub(crate) fn put(&mut self, key: &Key, held: Option<&Arc<Held>>) {
+    /// Makes the entry of an identity this one, or none.
+    pub(crate) fn put(&mut self, key: &[u8], held: Option<Held>) {
         match held {
-            Some(held) => match self.held.get_mut(key) {
-                Some(own) => own.clone_from(held),
-                None => self.held.insert(key.clone(), Arc::clone(held)),
-            },
-            None => self.held.remove(key),
+            Some(held) => self.held.insert_at(key, held, ()),
+            None => self.held.remove_at(key),
         }
     }
     /// Puts what became of an exchange into its place.
     pub(crate) fn exchange(&mut self, exchange: &Exchange) {
         for entry in exchange.entries().iter().filter(|entry| !entry.is_unchanged()) {
-            self.put(&entry.key, entry.after.as_ref());
+            self.put(entry.key.as_bytes(), entry.after.clone());
         }
     }
 }
@@ -287,14 +271,13 @@ impl Resources {
 /// The same identities with the same values and counts; mounts and creators do not matter.
 impl PartialEq for Resources {
     fn eq(&self, other: &Self) -> bool {
-        let is_same = |left: &Held, right: &Held| {
-            left.count == right.count && left.resource.value == right.resource.value
+        let is_same = |(left, right): (&Held, &Held)| {
+            left == right
+                || left.count == right.count
+                    && left.resource.value == right.resource.value
+                    && left.bytes() == right.bytes()
         };
-        let mut pairs = self.held.iter().zip(other.held.iter());
-        self.held.len() == other.held.len()
-            && pairs.all(|((left_key, left), (right_key, right))| {
-                Arc::ptr_eq(left, right) || (left_key == right_key && is_same(left, right))
-            })
+        self.held.len() == other.held.len() && self.held().zip(other.held()).all(is_same)
     }
 }
 
@@ -320,7 +303,7 @@ impl From<Vec<(Resource, u64)>> for Resources {
     fn from(entries: Vec<(Resource, u64)>) -> Self {
         let mut set = Self::new();
         for (resource, count) in &entries {
-            set.add_counted(Key::of(resource), resource, *count);
+            set.add_counted(resource, *count, || Held::new(resource, *count));
         }
         set
     }
@@ -334,7 +317,7 @@ impl From<Resources> for Vec<(Resource, u64)> {
 
 impl fmt::Debug for Resources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.held.values()).finish()
+        f.debug_list().entries(self.held()).finish()
     }
 }
 

@@ -1,8 +1,6 @@
 //! What each operation consumes and makes (spec §1.7), and the fold over them that master and
 //! agent share. Whether a request is well formed is in `validate.rs`.
 
-use std::sync::Arc;
-
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -229,7 +227,7 @@ impl Resources {
                 Some(missing) => Err(self.insufficient(Box::new(missing.clone()))),
             };
         }
-        let exchange = exchange(operation, |key| self.at(key));
+        let exchange = exchange(operation, |key| self.at(key.as_bytes()));
         exchange.map_err(|lacking| match lacking {
             Lacking::Missing(wanted) => self.insufficient(wanted),
             Lacking::Other(why) => why,
@@ -249,7 +247,7 @@ impl Resources {
 /// What an operation other than a launch does to what is `held`.
 pub(crate) fn exchange<'a>(
     operation: &Operation,
-    held: impl Fn(&Key) -> Option<&'a Arc<Held>>,
+    held: impl Fn(&Key) -> Option<&'a Held>,
 ) -> Result<Exchange, Lacking> {
     let mut conversions = operation.conversions();
     if let Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } = operation

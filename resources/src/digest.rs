@@ -37,12 +37,11 @@ impl Resources {
     /// what [`Self::digest`] does.
     #[must_use]
     pub fn quick_digest(&self) -> u128 {
-        let (mut hasher, mut rest) = (XxHash64::with_seed(0), Encoder::new());
-        for (key, held) in self.keyed() {
-            rest.clear();
-            beside_identity(&mut rest, &held.resource);
-            hasher.write(key.as_bytes());
-            hasher.write(rest.as_bytes());
+        let (mut hasher, mut encoder) = (XxHash64::with_seed(0), Encoder::new());
+        for held in self.held() {
+            encoder.identity(&held.resource);
+            beside_identity(&mut encoder, &held.resource);
+            hasher.write(encoder.as_bytes());
             hasher.write(&held.count.to_be_bytes());
         }
         hasher.finish().into()
@@ -51,8 +50,12 @@ impl Resources {
     /// What an agent tells of this total: the quick digest where it is large.
     #[must_use]
     pub fn told_digest(&self) -> u128 {
-        let bytes: usize = self.keyed().map(|(key, _)| key.as_bytes().len()).sum();
-        if bytes < LARGE_BYTES { self.digest() } else { self.quick_digest() }
+        let (mut encoder, mut bytes) = (Encoder::new(), 0);
+        let is_large = self.held().any(|held| {
+            bytes += encoder.identity(&held.resource).len();
+            bytes >= LARGE_BYTES
+        });
+        if is_large { self.quick_digest() } else { self.digest() }
     }
 
     /// Whether this is its digest, of either kind. Costs what that kind does.

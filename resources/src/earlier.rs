@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::collection::Resources;
 use crate::conversion::{Unconvertible, exchange};
+use crate::encode::Encoder;
 use crate::exchange::{Entry, Exchange};
 use crate::identity::{Held, Key};
 use crate::operation::Operation;
@@ -27,8 +28,8 @@ impl Trace {
     }
     /// The exchange, where it would come out the same: it follows from the operation and from
     /// the entries that it begins with.
-    fn on<'a>(&self, held: impl Fn(&Key) -> Option<&'a Arc<Held>>) -> Option<Arc<Exchange>> {
-        let is_here = |entry: &Entry| is_same(entry.before.as_ref(), held(&entry.key));
+    fn on<'a>(&self, held: impl Fn(&Key) -> Option<&'a Held>) -> Option<Arc<Exchange>> {
+        let is_here = |entry: &Entry| entry.before.as_ref() == held(&entry.key);
         self.0.clone().filter(|exchange| exchange.entries().iter().all(is_here))
     }
 }
@@ -51,7 +52,7 @@ impl fmt::Debug for Trace {
 #[derive(Clone, Default)]
 pub struct Earlier {
     /// The entries that differ, as they were; none where there was nothing.
-    entries: Trie<Key, Option<Arc<Held>>>,
+    entries: Trie<Key, Option<Held>>,
 }
 
 impl Earlier {
@@ -60,30 +61,33 @@ impl Earlier {
     pub fn of(&self, set: &Resources) -> Resources {
         let mut earlier = set.clone();
         for (key, held) in self.entries.iter() {
-            earlier.put(key, held.as_ref());
+            earlier.put(key.as_bytes(), held.clone());
         }
         earlier
     }
     /// Its entries, as `of` would have them and in their order, without making the set.
     pub fn entries<'a>(&'a self, set: &'a Resources) -> impl Iterator<Item = (&'a Resource, u64)> {
         let mut differing = self.entries.iter().peekable();
-        let mut now = set.keyed().peekable();
+        let mut now = set.held().peekable();
+        let mut encoder = Encoder::new();
         let entries = iter::from_fn(move || {
             let order = match (now.peek(), differing.peek()) {
-                (Some((key, _)), Some((differs, _))) => key.as_bytes().cmp(differs.as_bytes()),
+                (Some(held), Some((differs, _))) => {
+                    encoder.identity(&held.resource).cmp(differs.as_bytes())
+                }
                 (Some(_), None) => Ordering::Less,
                 (None, Some(_)) => Ordering::Greater,
                 (None, None) => return None,
             };
             if order.is_le() {
-                let (_, held) = now.next()?;
+                let held = now.next()?;
                 if order.is_lt() {
                     return Some(Some(held));
                 }
             }
             differing.next().map(|(_, held)| held.as_ref())
         });
-        entries.flatten().map(|held| (&held.resource, held.count))
+        entries.flatten().map(|held| (&*held.resource, held.count))
     }
     /// The entries of the earlier state that these resources are, or are parts of.
     #[must_use]
@@ -94,7 +98,7 @@ impl Earlier {
     ) -> Resources {
         let mut part = Resources::new();
         for key in touched.into_iter().map(Key::of) {
-            part.put(&key, self.at(set, &key));
+            part.put(key.as_bytes(), self.at(set, &key).cloned());
         }
         part
     }
@@ -134,7 +138,7 @@ impl Earlier {
     }
     fn go_through(&mut self, set: &Resources, exchange: &Exchange) {
         for entry in exchange.entries().iter().filter(|entry| !entry.is_unchanged()) {
-            if is_same(entry.after.as_ref(), set.at(&entry.key)) {
+            if entry.after.as_ref() == set.at(entry.key.as_bytes()) {
                 self.entries.remove(&entry.key);
             } else {
                 self.entries.insert(entry.key.clone(), entry.after.clone());
@@ -145,8 +149,8 @@ impl Earlier {
     pub(crate) fn stay(&mut self, exchange: &Exchange) {
         for Entry { key, before, after } in exchange.entries() {
             match self.entries.get(key) {
-                Some(held) if is_same(held.as_ref(), after.as_ref()) => self.entries.remove(key),
-                None if !is_same(before.as_ref(), after.as_ref()) => {
+                Some(held) if held == after => self.entries.remove(key),
+                None if before != after => {
                     self.entries.insert(key.clone(), before.clone());
                 }
                 Some(_) | None => {}
@@ -154,16 +158,8 @@ impl Earlier {
         }
     }
     /// The entry of a key, as it was.
-    fn at<'a>(&'a self, set: &'a Resources, key: &Key) -> Option<&'a Arc<Held>> {
-        self.entries.get(key).map_or_else(|| set.at(key), Option::as_ref)
-    }
-}
-
-fn is_same(left: Option<&Arc<Held>>, right: Option<&Arc<Held>>) -> bool {
-    match (left, right) {
-        (Some(left), Some(right)) => Arc::ptr_eq(left, right) || left == right,
-        (None, None) => true,
-        (Some(_), None) | (None, Some(_)) => false,
+    fn at<'a>(&'a self, set: &'a Resources, key: &Key) -> Option<&'a Held> {
+        self.entries.get(key).map_or_else(|| set.at(key.as_bytes()), Option::as_ref)
     }
 }
 

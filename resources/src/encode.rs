@@ -33,7 +33,8 @@ impl Encoder {
         self.byte(u8::from(flag));
     }
     pub(crate) fn text(&mut self, text: &str) {
-        if text.bytes().all(|byte| byte > 1) {
+        // Without an end on the way, many bytes are looked at in one step.
+        if text.bytes().fold(u8::MAX, u8::min) > 1 {
             self.0.extend_from_slice(text.as_bytes());
         } else {
             for byte in text.bytes() {

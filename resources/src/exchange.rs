@@ -2,8 +2,6 @@
 //! Computed beside the set and put into it at the end, so that a refusal leaves it as it was.
 //! Costs what the operation is long. What the steps are is in `conversion.rs`.
 
-use std::sync::Arc;
-
 use crate::collection::Resources;
 use crate::conversion::{Conversion, Unconvertible};
 use crate::encode::Encoder;
@@ -20,14 +18,14 @@ pub(crate) struct Exchange {
 /// One entry; none where nothing is.
 pub(crate) struct Entry {
     pub(crate) key: Key,
-    pub(crate) before: Option<Arc<Held>>,
-    pub(crate) after: Option<Arc<Held>>,
+    pub(crate) before: Option<Held>,
+    pub(crate) after: Option<Held>,
 }
 
 impl Entry {
     pub(crate) fn is_unchanged(&self) -> bool {
         match (&self.before, &self.after) {
-            (Some(before), Some(after)) => Arc::ptr_eq(before, after),
+            (Some(before), Some(after)) => before.is_clone_of(after),
             (None, None) => true,
             (Some(_), None) | (None, Some(_)) => false,
         }
@@ -73,7 +71,7 @@ impl<'a> Step<'a> {
 
 impl Exchange {
     /// The entries that the steps touch, as `held` says that they are.
-    pub(crate) fn of<'a>(steps: &[Step<'_>], held: impl Fn(&Key) -> Option<&'a Arc<Held>>) -> Self {
+    pub(crate) fn of<'a>(steps: &[Step<'_>], held: impl Fn(&Key) -> Option<&'a Held>) -> Self {
         let mut keys: Vec<&Key> = steps.iter().flat_map(Step::keys).collect();
         keys.sort_unstable_by_key(|key| key.as_bytes());
         keys.dedup();
@@ -94,14 +92,14 @@ impl Exchange {
             .then(|| step.consumed.iter().map(|(_, resource)| *resource).collect());
         match (&merged, &step.consumed[..]) {
             (Some(merged), _) => {
-                let missing = merged
-                    .keyed()
-                    .find(|(key, held)| !self.contains(key, &held.resource, held.count));
-                if let Some((_, missing)) = missing {
-                    return Err(Lacking::Missing(Box::new(missing.resource.clone())));
+                let keyed: Vec<_> = merged.entries().map(|it| (Key::of(it.0), it)).collect();
+                let missing =
+                    keyed.iter().find(|(key, (it, count))| !self.contains(key, it, *count));
+                if let Some((_, (missing, _))) = missing {
+                    return Err(Lacking::Missing(Box::new((*missing).clone())));
                 }
-                for (key, held) in merged.keyed() {
-                    self.subtract(key, &held.resource, held.count);
+                for (key, (resource, count)) in &keyed {
+                    self.subtract(key, resource, *count);
                 }
             }
             (None, [(key, resource)]) if !resource.is_nothing() => {
@@ -151,7 +149,7 @@ impl Exchange {
         }
     }
 
-    fn at(&self, key: &Key) -> Option<&Arc<Held>> {
+    fn at(&self, key: &Key) -> Option<&Held> {
         self.entries[self.position(key)?].after.as_ref()
     }
     fn position(&self, key: &Key) -> Option<usize> {
@@ -164,7 +162,7 @@ impl Exchange {
     fn subtract(&mut self, key: &Key, resource: &Resource, count: u64) {
         if let Some(position) = self.position(key) {
             let after = &mut self.entries[position].after;
-            *after = after.as_ref().and_then(|held| held.without(resource, count)).map(Arc::new);
+            *after = after.as_ref().and_then(|held| held.without(resource, count));
         }
     }
     fn add(&mut self, key: &Key, resource: &Resource) {
@@ -172,12 +170,10 @@ impl Exchange {
             return;
         }
         if let Some(position) = self.position(key) {
-            let after = &mut self.entries[position].after;
-            let held = match after.as_ref() {
-                Some(held) => held.with(resource, 1),
-                None => Held { resource: resource.clone(), count: 1 },
-            };
-            *after = Some(Arc::new(held));
+            match &mut self.entries[position].after {
+                Some(held) => held.add(resource, 1),
+                after @ None => *after = Some(Held::new(resource, 1)),
+            }
         }
     }
 }

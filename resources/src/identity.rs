@@ -2,7 +2,7 @@
 //! `collection.rs` orders and finds them. Not part of it: how a volume is mounted, and who
 //! created it. How the bytes are made is in `encode.rs`.
 
-use std::sync::Arc;
+use triomphe::Arc;
 
 use crate::encode::Encoder;
 use crate::id::VolumeId;
@@ -11,7 +11,36 @@ use crate::role::Role;
 use crate::trie::TrieKey;
 use crate::value::Value;
 
-/// The key. Its order puts volumes last, by (role, id), so that one of them is found by a range.
+/// The bytes of a resource's identity. Their order puts volumes last, by (role, id), so that one
+/// of them is found by a range.
+pub(crate) fn identity(resource: &Resource) -> Vec<u8> {
+    let mut encoder = Encoder::new();
+    encoder.identity(resource);
+    encoder.finish()
+}
+
+impl Encoder {
+    /// The same in the room of an encoder that makes several.
+    pub(crate) fn identity(&mut self, resource: &Resource) -> &[u8] {
+        self.clear();
+        let volume = resource.volume_id().map(|id| (resource.reservation_role(), id));
+        self.optional(volume, volume_name);
+        self.text(&resource.name);
+        self.kind(resource.value.kind());
+        self.reservations(&resource.reservations);
+        self.flag(resource.disk.is_some());
+        self.optional(resource.disk_source(), Self::disk_source);
+        self.optional_text(resource.allocation_role.as_ref().map(Role::as_str));
+        self.flag(resource.revocable);
+        self.flag(resource.shared);
+        self.optional_text(resource.provider_id.as_ref().map(|id| id.as_str()));
+        // The value of what is never divided or merged: there, another value is another thing.
+        self.optional(resource.is_counted().then_some(&resource.value), Self::value);
+        self.as_bytes()
+    }
+}
+
+/// An identity that is kept, by the few who look for the same one again and again.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Key(Arc<[u8]>);
 
@@ -24,22 +53,7 @@ impl Key {
     }
     /// The same with the room of an encoder that makes several.
     pub(crate) fn made_by(encoder: &mut Encoder, resource: &Resource) -> Self {
-        encoder.clear();
-        let volume = resource.volume_id().map(|id| (resource.reservation_role(), id));
-        encoder.optional(volume, volume_name);
-        encoder.text(&resource.name);
-        encoder.kind(resource.value.kind());
-        encoder.reservations(&resource.reservations);
-        encoder.flag(resource.disk.is_some());
-        encoder.optional(resource.disk_source(), Encoder::disk_source);
-        encoder.optional_text(resource.allocation_role.as_ref().map(Role::as_str));
-        encoder.flag(resource.revocable);
-        encoder.flag(resource.shared);
-        encoder.optional_text(resource.provider_id.as_ref().map(|id| id.as_str()));
-        // The value of what is never divided or merged: there, another value is another thing.
-        let whole = (resource.shared || resource.is_indivisible()).then_some(&resource.value);
-        encoder.optional(whole, Encoder::value);
-        Self(encoder.as_bytes().into())
+        Self(encoder.identity(resource).into())
     }
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -84,44 +98,57 @@ fn volume_name(encoder: &mut Encoder, (role, id): (Option<&Role>, &VolumeId)) {
     encoder.text(id.as_str());
 }
 
-/// One entry of a set: a resource and how often it is there. Behind a counter in every set, so
-/// that sets share it.
+/// One entry of a set: a resource and how often it is there. Sets share the resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Held {
-    pub(crate) resource: Resource,
+    pub(crate) resource: Arc<Resource>,
     /// Shares of a shared volume, or copies of an equal indivisible thing; 1 for all else.
     pub(crate) count: u64,
 }
 
+/// An entry is its own key. Kept beside it, the bytes would take a quarter of a reservation.
+impl TrieKey for Held {
+    type Bytes<'a> = Vec<u8>;
+    fn bytes(&self) -> Vec<u8> {
+        identity(&self.resource)
+    }
+}
+
 impl Held {
+    pub(crate) fn new(resource: &Resource, count: u64) -> Self {
+        Self { resource: Arc::new(resource.clone()), count }
+    }
+    /// Whether the two are one in memory.
+    pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.resource, &other.resource) && self.count == other.count
+    }
     /// The separate objects of the entry.
     pub(crate) fn objects(&self) -> impl Iterator<Item = &Resource> {
         let copies = if self.resource.shared { 1 } else { self.count };
-        (0..copies).map(|_| &self.resource)
+        (0..copies).map(|_| &*self.resource)
     }
     /// Whether so much is in it, so often.
     pub(crate) fn contains(&self, value: &Value, count: u64) -> bool {
         self.count >= count && self.resource.value.contains(value)
     }
-    /// The same with a part, or some more of it.
-    pub(crate) fn with(&self, part: &Resource, count: u64) -> Self {
-        let mut held = self.clone();
+    /// Adds a part, or some more of it.
+    pub(crate) fn add(&mut self, part: &Resource, count: u64) {
         if part.is_counted() {
-            held.count = held.count.saturating_add(count);
+            self.count = self.count.saturating_add(count);
         } else {
-            held.resource.value = held.resource.value.add(&part.value);
+            Arc::make_mut(&mut self.resource).value = self.resource.value.add(&part.value);
         }
-        held
     }
     /// The same without a part, or some of it; none when nothing is left.
     pub(crate) fn without(&self, part: &Resource, count: u64) -> Option<Self> {
-        let mut held = self.clone();
         if part.is_counted() {
-            held.count = held.count.saturating_sub(count);
-        } else {
-            held.resource.value = held.resource.value.subtract(&part.value);
+            let count = self.count.saturating_sub(count);
+            return (count > 0).then(|| Self { count, ..self.clone() });
         }
-        let is_left = held.count > 0 && (part.is_counted() || !held.resource.value.is_empty());
-        is_left.then_some(held)
+        let value = self.resource.value.subtract(&part.value);
+        (!value.is_empty()).then(|| {
+            let resource = Arc::new(Resource { value, ..Resource::clone(&self.resource) });
+            Self { resource, count: self.count }
+        })
     }
 }

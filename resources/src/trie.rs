@@ -11,11 +11,12 @@ mod branch;
 
 use std::fmt;
 use std::slice;
+use std::sync::Arc;
 
 use self::branch::{Branch, Node, Slot, steps, turn};
 
-/// What can be a key. Keys that are not equal have other bytes, and none has 2 GiB of them.
-pub trait TrieKey: Clone + Eq {
+/// What can be a key. Its bytes are all that is looked at, and none has 2 GiB of them.
+pub trait TrieKey: Clone {
     /// Its bytes, made or lent.
     type Bytes<'a>: AsRef<[u8]>
     where
@@ -52,6 +53,15 @@ impl<K, V> Trie<K, V> {
     pub const fn is_empty(&self) -> bool {
         self.root.is_none()
     }
+    /// Whether one is a clone of the other, with several entries, and neither has changed since.
+    pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
+        match (&self.root, &other.root) {
+            (Some(Node::Branch(own)), Some(Node::Branch(other))) => {
+                Arc::ptr_eq(&own.children, &other.children)
+            }
+            _ => false,
+        }
+    }
     /// By key.
     #[must_use]
     pub fn iter(&self) -> Iter<'_, K, V> {
@@ -82,12 +92,15 @@ impl<K: TrieKey, V> Trie<K, V> {
     /// What stands at a key.
     #[must_use]
     pub fn get(&self, key: &K) -> Option<&V> {
-        let bytes = key.bytes();
+        self.entry(key.bytes().as_ref()).map(|(_, value)| value)
+    }
+    /// The entry whose key has these bytes.
+    pub(crate) fn entry(&self, bytes: &[u8]) -> Option<(&K, &V)> {
         let mut node = self.root.as_ref()?;
         loop {
             match node {
-                Node::Leaf(found, value) => return (found == key).then_some(value),
-                Node::Branch(branch) => node = branch.child(bytes.as_ref())?,
+                Node::Leaf(key, value) => return has(key, bytes).then_some((key, value)),
+                Node::Branch(branch) => node = branch.child(bytes)?,
             }
         }
     }
@@ -110,9 +123,10 @@ impl<K: TrieKey, V> Trie<K, V> {
     pub fn contains_key(&self, key: &K) -> bool {
         self.get(key).is_some()
     }
-    /// The values whose keys begin so, by key.
-    pub fn starting_with(&self, bytes: &[u8]) -> impl Iterator<Item = &V> {
-        Iter::below(self.subtree(bytes)).map(|(_, value)| value)
+    /// The entries whose keys begin so, by key.
+    #[must_use]
+    pub fn starting_with(&self, bytes: &[u8]) -> Iter<'_, K, V> {
+        Iter::below(self.subtree(bytes))
     }
     fn subtree(&self, bytes: &[u8]) -> Option<&Node<K, V>> {
         let mut node = self.root.as_ref()?;
@@ -148,13 +162,16 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
     }
     /// For a change in place. Copies the way to the entry as far as a clone shares it.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        let bytes = key.bytes();
+        self.entry_mut(key.bytes().as_ref()).map(|(_, value)| value)
+    }
+    /// The same with the key, whose bytes must stay what they are.
+    pub(crate) fn entry_mut(&mut self, bytes: &[u8]) -> Option<(&mut K, &mut V)> {
         let mut node = self.root.as_mut()?;
         loop {
             match node {
-                Node::Leaf(found, value) => return (found == key).then_some(value),
+                Node::Leaf(key, value) => return has(key, bytes).then_some((key, value)),
                 Node::Branch(branch) => {
-                    let position = branch.position_of(bytes.as_ref())?;
+                    let position = branch.position_of(bytes)?;
                     node = branch.children_mut(0)[position].as_mut()?;
                 }
             }
@@ -162,13 +179,14 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
     }
     /// Puts a value there, in the place of what was there.
     pub fn insert(&mut self, key: K, value: V) {
+        self.insert_at(key.clone().bytes().as_ref(), key, value);
+    }
+    /// The same for who has the bytes of the key at hand.
+    pub(crate) fn insert_at(&mut self, bytes: &[u8], key: K, value: V) {
         let Some(root) = &self.root else {
             self.root = Some(Node::Leaf(key, value));
             return;
         };
-        let lent = key.clone();
-        let bytes = lent.bytes();
-        let bytes = bytes.as_ref();
         let at = root.parting(bytes);
         let is_above = |branch: &Branch<K, V>, _: &_| at.is_none_or(|at| branch.at() < at);
         let (slot, from) = self.slot_mut(bytes, at.is_some().into(), is_above);
@@ -188,11 +206,13 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
     }
     /// Takes an entry out, if it is there.
     pub fn remove(&mut self, key: &K) {
-        if !self.contains_key(key) {
+        self.remove_at(key.bytes().as_ref());
+    }
+    /// The same by the bytes of its key.
+    pub(crate) fn remove_at(&mut self, bytes: &[u8]) {
+        if self.entry(bytes).is_none() {
             return;
         }
-        let bytes = key.bytes();
-        let bytes = bytes.as_ref();
         let (slot, from) = self.slot_mut(bytes, -1, |_, child| child.is_branch());
         let Some(Node::Branch(branch)) = slot else {
             *slot = None;
@@ -223,6 +243,10 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
         }
         (slot, from)
     }
+}
+
+fn has<K: TrieKey>(key: &K, bytes: &[u8]) -> bool {
+    key.bytes().as_ref() == bytes
 }
 
 /// The position of the child on the way to a key, if the way goes on there.

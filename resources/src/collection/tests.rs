@@ -1,9 +1,11 @@
 //! What the laws of sets do not say: mounts, names of volumes, digests, memory.
 
+use std::sync::Arc;
+
 use super::*;
 use crate::id::Principal;
 use crate::resource::{Disk, Persistence, Reservation, ReservationKind, VolumeMode, VolumeMount};
-use crate::value::Scalar;
+use crate::value::{Scalar, Value};
 
 fn volume(role: &str, id: &str, path: &str) -> Resource {
     let mut volume = Resource::plain("disk", Value::Scalar(Scalar::from_milli(10_000)));

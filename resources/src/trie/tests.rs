@@ -1,7 +1,6 @@
 //! The tree against the map of the standard library.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use proptest::prelude::*;
 
@@ -64,7 +63,8 @@ proptest! {
             let expected = model.get(&beginning);
             prop_assert_eq!(trie.get(&Key::from_bytes(&beginning)), expected);
             let beginning_so = model.iter().filter(|(key, _)| key.starts_with(&beginning));
-            prop_assert!(trie.starting_with(&beginning).eq(beginning_so.map(|(_, n)| n)));
+            let found = trie.starting_with(&beginning).map(|(_, number)| number);
+            prop_assert!(found.eq(beginning_so.map(|(_, number)| number)));
             let parts = trie.split(most);
             prop_assert!(parts.iter().flatten().eq(trie));
             for mut part in parts {
