@@ -4,13 +4,13 @@
 //! Reading order: [`text`], [`id`], [`time`], [`role`], [`value`], `short.rs`, [`stack`],
 //! [`resource`] (text: `display.rs`), [`form`] (the three wire formats; in by `upgrade.rs`, out
 //! by `downgrade.rs`, leniency in `lenient.rs`), [`opaque`], [`framework`], [`task`],
-//! [`kill_policy`], [`operation`], [`validate`] (the rules: `rules.rs`, [`framework_rules`],
-//! [`task_rules`], [`capability`]; quotes in messages: [`brief`]), [`collection`] (key:
-//! `identity.rs`, `encode.rs`; hash: [`digest`]), [`trie`] and [`persistent`] (the trees that
-//! all stands in), [`conversion`] (entries: `exchange.rs`), [`earlier`], [`conflict`],
-//! [`stable`] (names of reservations and volumes), [`lease`], [`parse`], [`quantity`], [`quota`],
-//! [`weight`], [`compatibility`], [`volume_path`], [`machine`], [`members`], [`message`] (what
-//! master and agent tell each other).
+//! [`status_view`], [`task_head`], [`kill_policy`], [`operation`], [`validate`] (the rules:
+//! `rules.rs`, [`framework_rules`], [`task_rules`], [`capability`]; quotes in messages:
+//! [`brief`]), [`collection`] (key: `identity.rs`, `encode.rs`; hash: [`digest`]), [`trie`] and
+//! [`persistent`] (the trees that all stands in), [`conversion`] (entries: `exchange.rs`),
+//! [`earlier`], [`conflict`], [`stable`] (names of reservations and volumes), [`lease`], [`parse`],
+//! [`quantity`], [`quota`], [`weight`], [`compatibility`], [`volume_path`], [`machine`],
+//! [`members`], [`message`] (what master and agent tell each other).
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -54,7 +54,9 @@ mod rules;
 mod short;
 pub mod stable;
 pub mod stack;
+pub mod status_view;
 pub mod task;
+pub mod task_head;
 pub mod task_rules;
 pub mod text;
 pub mod time;

@@ -26,6 +26,12 @@ impl Opaque {
 
 impl From<Vec<u8>> for Opaque {
     fn from(bytes: Vec<u8>) -> Self {
+        bytes.as_slice().into()
+    }
+}
+
+impl From<&[u8]> for Opaque {
+    fn from(bytes: &[u8]) -> Self {
         // All empty ones are the same.
         if bytes.is_empty() { Self::default() } else { Self(bytes.into()) }
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use branches::prefetch_read_data;
 
+use crate::state::tasks::TaskKind;
 use crate::state::{Agent, Task};
 
 /// Records that are worked on while memory answers.
@@ -32,15 +33,14 @@ pub(super) fn tasks<'a>(
     let parts = |task: &Task| {
         fetch(task.task_id.as_str());
         fetch(task.agent_id.as_str());
+        fetch::<TaskKind>(task);
+        task.status_apart().into_iter().for_each(fetch);
+    };
+    walk(all, parts, |task| {
         fetch(task.name.as_str());
         fetch(task.info.as_bytes());
         fetch(&*task.resources);
-        if let Some(status) = task.status.as_deref() {
-            fetch(status);
-        }
-    };
-    walk(all, parts, |task| {
-        if let Some(status) = &task.status {
+        if let Some(status) = task.status_apart() {
             fetch(status.wire.as_bytes());
         }
     })

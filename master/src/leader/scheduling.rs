@@ -232,7 +232,7 @@ impl Core {
         let framework_id = framework.id.clone();
         self.tasks.acknowledged(&framework_id, &task_id, uuid);
         let task = framework.tasks.get(&task_id);
-        let status = task.and_then(|task| task.status.as_deref());
+        let status = task.and_then(|task| task.status());
         let is_end =
             status.is_some_and(|known| known.uuid == Some(uuid) && known.state.is_terminal());
         if is_end {

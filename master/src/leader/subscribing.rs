@@ -166,7 +166,7 @@ impl Core {
                 Later::Status(task_id) => {
                     let kept = self.tasks.unacknowledged(framework_id, &task_id).cloned();
                     let task = framework.tasks.get(&task_id).filter(|task| task.is_ended());
-                    let known = || task.and_then(|task| task.status.as_deref().cloned());
+                    let known = || task.and_then(|task| task.whole_status());
                     kept.or_else(known).filter(|status| status.uuid.is_some()).map(Notice::Task)
                 }
                 Later::Feedback(own_id) => {

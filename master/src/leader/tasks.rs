@@ -69,7 +69,7 @@ pub(super) fn way(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> W
     let StatusUpdate { framework_id, status, latest } = update;
     let task = state.task(framework_id, &status.task_id).filter(|task| task.agent_id == *agent_id);
     let Some(task) = task else { return Way::Nowhere(about_stranger(state, update)) };
-    let known = task.status.as_deref();
+    let known = task.status();
     let is_repeat = status.uuid.is_some() && known.is_some_and(|known| known.uuid == status.uuid);
     let is_same = known.is_some_and(|known| known.state == status.state);
     let changes = *latest != task.state || !(is_repeat || is_same && !status.state.is_terminal());

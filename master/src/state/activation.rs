@@ -175,7 +175,7 @@ impl State {
             return None;
         }
         let grace = drained_within(task, max_grace);
-        self.change_task(name, |task| task.kill = Some(KillRequest { grace }));
+        self.change_task(name, |task| task.ask_to_end(KillRequest { grace }));
         let (framework_id, task_id) = (name.framework_id.clone(), name.task_id.clone());
         let asked = Instruction::Kill { framework_id, task_id, grace };
         Some(Effect::Instruct(agent_id.clone(), Box::new(asked)))

@@ -52,7 +52,7 @@ use super::operations::OperationRecord;
 use super::presence::Presence;
 use super::reconcile::Held;
 use super::safeguards::{Safeguard, VolumeName};
-use super::tasks::{Executor, Task};
+use super::tasks::{Executor, TaskRow};
 use super::tenure::purges::Purge;
 use super::transactions::TransactionRecord;
 use super::{Alarm, Announcement, Frozen, LEVEL, State};
@@ -133,8 +133,8 @@ enum Row {
     End { rows: u64 },
     Executor(Box<Executor>),
     Framework(Box<FrameworkRow>),
-    Task(Box<Task>),
-    CompletedTask { number: u64, task: Box<Task> },
+    Task(Box<TaskRow>),
+    CompletedTask { number: u64, task: Box<TaskRow> },
     Unacknowledged(Box<OperationRecord>),
     Tombstone { id: FrameworkId, number: u64 },
     Quota(Box<QuotaConfig>),

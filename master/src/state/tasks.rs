@@ -1,25 +1,25 @@
 //! Tasks: what is on record of each from its launch until its end is acknowledged, and what
-//! their framework hears of them. How they change is in `tasks/updates.rs` (what agents and
-//! frameworks say) and `tasks/lives.rs` (beginning and end). Next: `tasks/lives.rs`.
+//! their framework hears of them. How they are kept is in `tasks/record.rs`; how they change, in
+//! `tasks/updates.rs` (what agents and frameworks say) and `tasks/lives.rs` (beginning and end).
+//! Next: `tasks/record.rs`.
 
 mod lives;
+mod record;
 mod updates;
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
-use resources::id::{AgentId, ExecutorId, FrameworkId, Seq, TaskId};
+use resources::id::{ExecutorId, FrameworkId, Seq, TaskId};
 use resources::opaque::Opaque;
-use resources::resource::Resource;
 use resources::role::Role;
 use resources::task::{ExecutorInfo, ExecutorName, StatusReason, StatusSource};
 use resources::task::{TaskState, TaskStatus};
-use resources::text::Text;
 use resources::time::Timestamp;
 use resources::trie::TrieKey;
 use serde::{Deserialize, Serialize};
 
+pub use self::record::{Task, TaskKind, TaskRow};
 pub(super) use self::updates::once_per_agent;
 
 /// A task of a framework: its id is the framework's own.
@@ -43,41 +43,6 @@ impl fmt::Display for TaskName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.framework_id, self.task_id)
     }
-}
-
-/// A task from its launch until it is forgotten.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Task {
-    /// Whose it is.
-    pub framework_id: FrameworkId,
-    /// Its name.
-    pub task_id: TaskId,
-    /// Where it runs.
-    pub agent_id: AgentId,
-    /// Who runs it; none for a command.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub executor_id: Option<ExecutorId>,
-    /// The role that its resources are allocated to.
-    pub role: Role,
-    /// Shown to users.
-    pub name: Text,
-    /// What it uses itself, in unallocated form.
-    pub resources: Arc<[Resource]>,
-    /// Where it stands by the agent's last word, which its framework may not have heard yet.
-    pub state: TaskState,
-    /// What its framework was told last.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub status: Option<Arc<TaskStatus>>,
-    /// The order that launched it.
-    pub launch: Seq,
-    /// Whether its end is asked for.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kill: Option<KillRequest>,
-    /// `mesos.v1.TaskInfo` as it was given.
-    #[serde(default, skip_serializing_if = "Opaque::is_empty")]
-    pub info: Opaque,
-    /// Wall time of its launch, for display.
-    pub launched_at: Timestamp,
 }
 
 /// The end of a task is asked for, until it comes.
@@ -116,27 +81,20 @@ impl Task {
     /// Where it stands for its framework: what that was told last, or that it is staged.
     #[must_use]
     pub fn known_state(&self) -> TaskState {
-        self.status.as_ref().map_or(self.state, |status| status.state)
-    }
-    /// Keeps what its framework is told, without second copies of its own names.
-    fn hear(&mut self, mut status: TaskStatus) {
-        share(&mut status.task_id, &self.task_id);
-        share(&mut status.agent_id, &Some(self.agent_id.clone()));
-        share(&mut status.executor_id, &Some(self.executor_name().executor_id));
-        self.status = Some(Arc::new(status));
+        self.status().map_or(self.state, |status| status.state)
     }
     /// The answer to whoever asks where it stands (spec §4.5, RECONCILE): not to be
     /// acknowledged.
     #[must_use]
     pub fn current_status(&self, wall: Timestamp) -> TaskStatus {
-        let known = self.status.as_deref();
+        let known = self.status();
         TaskStatus {
             agent_id: Some(self.agent_id.clone()),
             executor_id: self.executor_id.clone(),
             unreachable_at: known.and_then(|known| known.unreachable_at),
             healthy: known.and_then(|known| known.healthy),
-            data: known.map(|known| known.data.clone()).unwrap_or_default(),
-            wire: known.map(|known| known.wire.clone()).unwrap_or_default(),
+            data: known.map(|known| known.data.into()).unwrap_or_default(),
+            wire: known.map(|known| known.wire.into()).unwrap_or_default(),
             message: None,
             ..said_by_master(
                 (self.task_id.clone(), self.known_state()),
@@ -144,13 +102,6 @@ impl Task {
                 wall,
             )
         }
-    }
-}
-
-/// Of two equal values whose clones share their memory, keeps one.
-fn share<T: PartialEq + Clone>(own: &mut T, known: &T) {
-    if own == known {
-        own.clone_from(known);
     }
 }
 

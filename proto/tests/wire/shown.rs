@@ -41,7 +41,7 @@ fn assert_shown_as(expected: &v1::Task, info: &[u8], resources: &[Resource]) {
         state: TaskState::Killing,
         resources,
         role: &Role::parse("ads/web").unwrap(),
-        status: status.as_ref(),
+        status: status.as_ref().map(|status| status.view()),
         info,
     };
     assert_eq!(shown.message(), *expected);

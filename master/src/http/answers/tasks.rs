@@ -21,7 +21,7 @@ pub(crate) fn shown(task: &Task) -> ShownTask<'_> {
         state: task.state,
         resources: &task.resources,
         role: &task.role,
-        status: task.status.as_deref(),
+        status: task.status(),
         info: task.info.as_bytes(),
     }
 }

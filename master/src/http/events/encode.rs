@@ -228,10 +228,8 @@ fn sees_task(viewer: &Viewer<'_>, owner: &FrameworkInfo, task: &Task) -> bool {
 
 /// The last word on a task; one of which nobody has said anything is as its state says.
 fn status(task: &Task) -> v1::TaskStatus {
-    match &task.status {
-        Some(status) => convert::status::to_wire(status),
-        None => convert::status::to_wire(&task.current_status(task.launched_at)),
-    }
+    let status = task.whole_status().unwrap_or_else(|| task.current_status(task.launched_at));
+    convert::status::to_wire(&status)
 }
 
 fn visible<'t>(told: &'t Told, viewer: &Viewer<'_>) -> Option<&'t OperationRecord> {

@@ -92,7 +92,7 @@ impl Page {
 /// Mesos goes by the time of the first status, and takes tasks of which nothing was said for the
 /// oldest. Only the last status is kept here; the launch is what the first one followed.
 fn age(task: &Task) -> (bool, Timestamp, &str, &str) {
-    let has_status = task.status.is_some();
+    let has_status = task.status().is_some();
     (has_status, task.launched_at, task.framework_id.as_str(), task.task_id.as_str())
 }
 

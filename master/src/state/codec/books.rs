@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{Corrupt, Row};
 use crate::state::State;
 use crate::state::frameworks::{Connection, Framework};
-use crate::state::tasks::Task;
+use crate::state::tasks::{Task, TaskRow};
 
 /// A framework without what stands in rows of its own.
 #[derive(Debug, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ fn framework_rows<'a>(
         disconnected_at: framework.disconnected_at,
         removed_at: framework.removed_at,
     };
-    let copy = |task: &Arc<Task>| Box::new((**task).clone());
+    let copy = |task: &Arc<Task>| Box::new(task.row());
     let tasks = framework.tasks.values().map(move |task| Row::Task(copy(task)));
     let completed = framework.completed_tasks.iter();
     let completed = completed
@@ -110,7 +110,7 @@ impl Books {
             },
             Row::CompletedTask { number, task } => match &mut self.open {
                 Some((_, framework)) => {
-                    framework.completed_tasks.insert_mut(number, Arc::new(*task));
+                    framework.completed_tasks.insert_mut(number, Arc::new(Task::from(*task)));
                 }
                 None => return Ok(false),
             },
@@ -210,12 +210,16 @@ fn is_awaited(state: &State, framework_id: &FrameworkId, id: &OperationId) -> bo
     named() == Some(id)
 }
 
-fn take_task(state: &mut State, framework: &mut Framework, task: Task) -> Result<(), Corrupt> {
+fn take_task(
+    state: &mut State,
+    framework: &mut Framework,
+    mut task: TaskRow,
+) -> Result<(), Corrupt> {
     let inconsistent = |reason: String| {
         Err(Corrupt::FrameworkInconsistent { framework_id: framework.id.clone(), reason })
     };
     if task.framework_id != framework.id {
-        return inconsistent(format!("task {} is another's", task.full_name()));
+        return inconsistent(format!("task {}/{} is another's", task.framework_id, task.task_id));
     }
     if framework.tasks.contains_key(&task.task_id) {
         return inconsistent(format!("task {} is there twice", task.task_id));
@@ -223,8 +227,9 @@ fn take_task(state: &mut State, framework: &mut Framework, task: Task) -> Result
     let Some(agent) = state.agent_mut(&task.agent_id) else {
         return inconsistent(format!("task {} is on an unknown agent", task.task_id));
     };
-    agent.add_task(&task);
-    framework.add_task(task);
+    // The same name, in the memory of its agent.
+    task.agent_id = agent.id.clone();
+    agent.add_task(&framework.add_task(task));
     Ok(())
 }
 

@@ -77,7 +77,7 @@ impl Framework {
                     now.wall,
                 );
                 status.agent_id = Some(ended.agent_id.clone());
-                ended.status = Some(Arc::new(status));
+                ended.tell(&status);
                 effects.push(Effect::Change(Change::TaskMoved(Arc::clone(&task))));
             }
             self.complete(task);

@@ -15,7 +15,7 @@ use super::super::accept::{LaunchedTask, TaskRefusal};
 use super::super::agents::Agent;
 use super::super::command::{Change, Effect, Notice};
 use super::super::rejection::{Rejection, list};
-use super::super::tasks::{Executor, Task, said_by_master};
+use super::super::tasks::{Executor, TaskRow, said_by_master};
 use super::Judge;
 
 impl Judge<'_> {
@@ -62,7 +62,7 @@ impl Judge<'_> {
         self.framework.tasks.get(&info.task_id).is_some_and(|task| {
             let set = |list: &[Resource]| list.iter().collect::<Resources>();
             task.agent_id == self.agent.id
-                && task.info == info.wire
+                && task.whole_info() == info.wire
                 && set(&task.resources) == set(&info.resources)
         })
     }
@@ -186,7 +186,7 @@ impl Judge<'_> {
             framework.arrive(&agent.id);
         }
         for info in tasks {
-            let task = framework.add_task(Task {
+            let task = framework.add_task(TaskRow {
                 framework_id: framework.id.clone(),
                 task_id: info.task_id,
                 agent_id: agent.id.clone(),

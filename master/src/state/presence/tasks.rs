@@ -1,12 +1,10 @@
 //! What the absence and the return of an agent mean for its tasks (spec §4.5, §7.2, §7.7). Next:
 //! `../activation.rs`.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use resources::id::{AgentId, FrameworkId, TaskId};
 use resources::message::Registration;
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
+use std::collections::BTreeMap;
 
 use super::super::command::{Effect, Notice};
 use super::super::tasks::{TaskName, said_by_master};
@@ -113,10 +111,9 @@ impl State {
             unreachable_at: (state == TaskState::Unreachable).then_some(now.wall),
             ..said_by_master((name.task_id.clone(), told), why, now.wall)
         };
-        let last = Arc::new(status.clone());
         let changed = self.change_task(name, |task| {
             task.state = state;
-            task.status = Some(last);
+            task.tell(&status);
         });
         let mut effects = changed.unwrap_or_default();
         effects.push(Effect::Tell(name.framework_id.clone(), Box::new(Notice::Task(status))));

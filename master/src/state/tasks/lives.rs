@@ -11,18 +11,15 @@ use super::super::State;
 use super::super::agents::Agent;
 use super::super::command::{Change, Effect, Notice};
 use super::super::frameworks::Framework;
-use super::{Executor, Task, TaskName, said_by_master, share};
+use super::{Executor, Task, TaskName, TaskRow, said_by_master};
 
 impl Framework {
-    /// Takes a new task into its books. Tasks with like names mostly use the same, which is then
-    /// kept once.
-    pub(in crate::state) fn add_task(&mut self, mut task: Task) -> Arc<Task> {
+    /// Takes a new task into its books. Tasks with like names are mostly of one kind, which is
+    /// then kept once.
+    pub(in crate::state) fn add_task(&mut self, row: TaskRow) -> Arc<Task> {
+        let mut task = Task::from(row);
         if let Some(sibling) = self.tasks.near(&task.task_id) {
-            share(&mut task.resources, &sibling.resources);
-            share(&mut task.framework_id, &sibling.framework_id);
-        }
-        if let Some(status) = task.status.take() {
-            task.hear(Arc::unwrap_or_clone(status));
+            task.share_with(sibling);
         }
         self.arrive(&task.agent_id);
         self.unreachable_tasks += usize::from(task.is_unreachable());
@@ -108,12 +105,11 @@ impl State {
         };
         status.agent_id = Some(task.agent_id.clone());
         status.executor_id.clone_from(&task.executor_id);
-        let last = Arc::new(status.clone());
         let changed = self.change_task(name, |task| {
             if !task.is_ended() {
-                task.state = last.state;
+                task.state = status.state;
             }
-            task.status = Some(last);
+            task.tell(&status);
         });
         let mut effects = changed.unwrap_or_default();
         effects.push(Effect::Tell(name.framework_id.clone(), Box::new(Notice::Task(status))));
@@ -163,7 +159,7 @@ impl State {
             let framework = Arc::make_mut(framework);
             move_one(framework);
             if let Some(task) = framework.tasks.get_mut(&name.task_id) {
-                Arc::make_mut(task).agent_id = new.clone();
+                Arc::make_mut(task).move_to(new.clone());
             }
         }
         for name in agent.executors.keys() {

@@ -59,7 +59,7 @@ impl State {
             if !task.is_ended() || update.latest.is_terminal() {
                 task.state = update.latest;
             }
-            task.hear(status.clone());
+            task.tell(&status);
         });
         let mut effects = changed.unwrap_or_default();
         // Without a name it will not be acknowledged.
@@ -101,7 +101,7 @@ impl State {
         let Some(task) = self.task(framework_id, task_id) else {
             return (Response::Done, Vec::new());
         };
-        let Some(status) = task.status.as_ref().filter(|status| status.uuid == Some(uuid)) else {
+        let Some(status) = task.status().filter(|status| status.uuid == Some(uuid)) else {
             return (Response::Done, Vec::new());
         };
         let (agent_id, is_last) = (task.agent_id.clone(), status.state.is_terminal());
@@ -126,7 +126,7 @@ impl State {
         };
         let agent_id = task.agent_id.clone();
         let name = TaskName { framework_id: framework_id.clone(), task_id: task_id.clone() };
-        self.change_task(&name, |task| task.kill = Some(KillRequest { grace }));
+        self.change_task(&name, |task| task.ask_to_end(KillRequest { grace }));
         let (framework_id, task_id) = (framework_id.clone(), task_id.clone());
         let asked = Instruction::Kill { framework_id, task_id, grace };
         (Response::Done, vec![Effect::Instruct(agent_id, Box::new(asked))])

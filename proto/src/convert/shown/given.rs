@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use resources::task::TaskStatus;
+use resources::status_view::StatusView;
 
 use crate::fields::Contents;
 use crate::mesos::v1;
@@ -120,8 +120,8 @@ impl<'a> GivenStatus<'a> {
 
     /// Of a status on record.
     #[inline(always)]
-    pub(super) fn of(status: &'a TaskStatus) -> Self {
-        Self(Stored::of(status.wire.as_bytes(), Self::LABELS))
+    pub(super) fn of(status: &StatusView<'a>) -> Self {
+        Self(Stored::of(status.wire, Self::LABELS))
     }
 
     #[inline(always)]

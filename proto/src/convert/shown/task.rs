@@ -7,7 +7,8 @@ use resources::form::Format;
 use resources::id::{AgentId, ExecutorId, FrameworkId, TaskId};
 use resources::resource::Resource;
 use resources::role::Role;
-use resources::task::{TaskState, TaskStatus};
+use resources::status_view::StatusView;
+use resources::task::TaskState;
 
 use super::given::{GivenStatus, GivenTask};
 use super::{Listed, Shown, resource, write_labels, write_time};
@@ -35,8 +36,8 @@ pub struct ShownTask<'a> {
     /// The role that this is allocated to.
     pub role: &'a Role,
     /// The last thing that was said of it.
-    pub status: Option<&'a TaskStatus>,
-    /// `mesos.v1.TaskInfo` as it was given.
+    pub status: Option<StatusView<'a>>,
+    /// `mesos.v1.TaskInfo` as it was given; its name and ids may be left out.
     pub info: &'a [u8],
 }
 
@@ -101,7 +102,7 @@ impl Shown for Sibling<'_, '_> {
                 resource::write(resource, Some(task.role), Format::Post, pen);
             });
         });
-        if let Some(status) = task.status {
+        if let Some(status) = &task.status {
             pen.list((8, "statuses"), [status], Shown::write);
             pen.enumerator((9, "status_update_state"), state(status.state));
             if let Some(uuid) = &status.uuid {
@@ -121,17 +122,17 @@ impl Shown for Sibling<'_, '_> {
     }
 }
 
-impl Shown for TaskStatus {
+impl Shown for StatusView<'_> {
     fn write(&self, pen: &mut impl Pen) {
         pen.id((1, "task_id"), Some(self.task_id.as_str()));
         pen.enumerator((2, "state"), state(self.state));
         if !self.data.is_empty() {
-            pen.bytes((3, "data"), self.data.as_bytes());
+            pen.bytes((3, "data"), self.data);
         }
-        pen.optional_text((4, "message"), self.message.as_deref());
-        pen.id((5, "agent_id"), self.agent_id.as_ref().map(AgentId::as_str));
+        pen.optional_text((4, "message"), self.message);
+        pen.id((5, "agent_id"), self.agent_id.map(AgentId::as_str));
         pen.double((6, "timestamp"), seconds(self.at));
-        pen.id((7, "executor_id"), self.executor_id.as_ref().map(ExecutorId::as_str));
+        pen.id((7, "executor_id"), self.executor_id);
         if let Some(healthy) = self.healthy {
             pen.flag((8, "healthy"), healthy);
         }

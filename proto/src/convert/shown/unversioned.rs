@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use resources::task::TaskStatus;
+use resources::status_view::StatusView;
 
 use super::given::{GivenStatus, GivenTask};
 use super::task::Family;
@@ -39,7 +39,7 @@ fn write_task<'a>(task: &ShownTask<'a>, family: &mut Family<'a>, pen: &mut Json)
     }
     pen.text(key("role"), task.role.as_str());
     // The last one alone: the ones before are not kept.
-    pen.array(key("statuses"), task.status, write_status);
+    pen.array(key("statuses"), &task.status, write_status);
     pen.optional_text(key("user"), given.user());
     write_labels(given.labels().as_ref(), pen);
     pen.built(key("discovery"), given.discovery().as_ref());
@@ -47,7 +47,7 @@ fn write_task<'a>(task: &ShownTask<'a>, family: &mut Family<'a>, pen: &mut Json)
     pen.built(key("health_check"), given.health_check().as_ref());
 }
 
-fn write_status(status: &TaskStatus, pen: &mut Json) {
+fn write_status(status: &StatusView<'_>, pen: &mut Json) {
     let given = GivenStatus::of(status);
     pen.text(key("state"), status.state.as_str());
     pen.double(key("timestamp"), seconds(status.at));
