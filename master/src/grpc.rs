@@ -4,15 +4,17 @@
 mod frames;
 mod queue;
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
+use futures::Stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use prost::Message as _;
 use proto::holdfast::agent::AgentEnvelope;
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
@@ -29,7 +31,7 @@ use self::queue::{Place, Queue};
 use crate::auth::{Authenticator, Authorizer};
 use crate::config::Config;
 use crate::http::Certified;
-use crate::leader::{Handle, Leadership, Session};
+use crate::leader::{Handle, Leadership};
 use crate::state::command::SourceAddr;
 
 /// The one method of the service.
@@ -85,16 +87,17 @@ impl Agents {
         let (forbid, forbidden) = oneshot::channel();
         let place = self.queue.join();
         let wait_ms = place.wait_ms();
-        let reader = Box::new(Reader {
+        let reader = Box::pin(Reader {
             body,
             inbound: Inbound::default(),
             principal: principal.clone(),
             authorizer: self.authorizer.clone(),
+            forbid: Some(forbid),
             _place: place,
         });
         let messages = self
             .handle
-            .open_session(principal, source(&head.extensions), |it| reader.run(it, forbid))
+            .open_session(principal, source(&head.extensions), reader)
             .await
             .ok_or_else(|| Status::unavailable("this master is stopping"))?;
         let mut response = Response::new(Body::new(Outbound::new(messages, forbidden)));
@@ -135,39 +138,38 @@ struct Reader {
     inbound: Inbound,
     principal: Option<Principal>,
     authorizer: Authorizer,
+    /// Where the reason goes when the lists forbid the stream.
+    forbid: Option<oneshot::Sender<Status>>,
     _place: Place,
 }
 
-impl Reader {
-    /// Hands on what the agent says until either side ends the session. A stream that the lists
-    /// forbid ends with the reason.
-    async fn run(mut self: Box<Self>, session: Session, forbid: oneshot::Sender<Status>) {
-        loop {
-            // What was read of a message stays in `inbound` when its arm is dropped.
-            let message = tokio::select! {
-                () = session.over() => break,
-                bytes = self.next() => bytes.and_then(understood),
-            };
-            let Some(message) = message else { break };
-            if let Err(status) = self.admits(&message) {
-                // The receiver is gone only when the stream is.
-                drop(forbid.send(status));
-                break;
-            }
-            if !session.say(message).await {
-                break;
-            }
-        }
-    }
+/// What the agent says, until it ends the stream, says what has no meaning, or is forbidden.
+impl Stream for Reader {
+    type Item = Box<AgentMessage>;
 
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let message = ready!(self.poll_bytes(context)).and_then(understood);
+        let Some(Err(status)) = message.as_ref().map(|message| self.admits(message)) else {
+            return Poll::Ready(message);
+        };
+        // The receiver is gone only when the stream is.
+        drop(self.forbid.take().map(|forbid| forbid.send(status)));
+        Poll::Ready(None)
+    }
+}
+
+impl Reader {
     /// The bytes of the next message; none when the stream has ended.
-    async fn next(&mut self) -> Option<Bytes> {
+    fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         loop {
-            if let Some(message) = self.inbound.pop().map_err(broke).ok()? {
-                return Some(message);
+            if let Some(popped) = self.inbound.pop().transpose() {
+                return Poll::Ready(popped.map_err(broke).ok());
             }
-            let frame = self.body.frame().await?.map_err(broke).ok()?;
-            self.inbound.push(frame.data_ref()?);
+            let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+            match frame.and_then(|frame| frame.map_err(broke).ok()?.into_data().ok()) {
+                Some(data) => self.inbound.push(&data),
+                None => return Poll::Ready(None),
+            }
         }
     }
 

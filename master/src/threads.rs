@@ -4,7 +4,7 @@
 //! | Thread | Runs | Never runs |
 //! |---|---|---|
 //! | `consensus` | Raft, its peers' gRPC, `apply` | anything that a client can make slow |
-//! | `leader` | the leader's loop, mutating calls, their answers | reads, streams, large bodies |
+//! | `leader` | the leader's loop, mutating calls, agents' messages | reads, any stream's socket |
 //! | the public ones | all other requests, agents' and schedulers' streams | |
 //!
 //! Each of the first two is one thread, because its work is a few microseconds a piece and what

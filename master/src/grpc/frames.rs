@@ -193,7 +193,7 @@ mod tests {
         let fence = Fence { cluster_id, incarnation: Incarnation(1), term: Term(2) };
         let said = |upto| MasterMessage::Acknowledge { upto: Seq(upto) };
         let ((mut sender, messages), (forbid, reason)) = (mpsc::channel(4_096), oneshot::channel());
-        (0..4_096).for_each(|upto| sender.try_send((fence.clone(), said(upto))).unwrap());
+        (0..4_096).for_each(|upto| sender.try_send((fence.clone(), said(upto).into())).unwrap());
         drop(sender);
         forbid.send(Status::permission_denied("not for rôle 'ads'\n")).unwrap();
 

@@ -1,7 +1,6 @@
 //! What the edges hold of the leader: calls, waits, reads, sessions, and who leads. Must not
 //! decide anything. Next: `reading.rs`, then `mod.rs`, the event loop behind it.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,13 +15,14 @@ use resources::message::AgentMessage;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
 use super::clock::Clock;
 use super::core::RETRY_AFTER;
 use super::counts::Counts;
 use super::event::{SessionId, SessionViews};
 use super::explaining::{AGENTS_PER_QUESTION, Findings, Question};
+use super::hearing::Said;
 use super::outbox::{self, Fenced};
 use super::request::{
     Accepted, Administration, Call, Granted, NotSettled, ProposeFailure, Refusal, Request, Ruling,
@@ -53,6 +53,7 @@ pub(super) enum Inbox {
     InverseAnswers(oneshot::Sender<Vec<InverseAnswer>>),
     Open(Box<Opening>),
     Spoke(SessionId, Box<AgentMessage>),
+    Ended(SessionId),
 }
 
 /// A stream that an agent opened.
@@ -61,27 +62,7 @@ pub(super) struct Opening {
     pub(super) principal: Option<Principal>,
     pub(super) address: SourceAddr,
     pub(super) sender: Sender<Fenced>,
-    pub(super) guard: DropGuard,
-    /// Reads the stream until it ends or the guard goes.
-    pub(super) reader: Pin<Box<dyn Future<Output = ()> + Send>>,
-}
-
-/// The edges' end of a session.
-pub(crate) struct Session {
-    inbox: mpsc::Sender<Inbox>,
-    session_id: SessionId,
-    is_over: CancellationToken,
-}
-
-impl Session {
-    /// Hands on what the agent said. False when the session is over.
-    pub(crate) async fn say(&self, message: Box<AgentMessage>) -> bool {
-        self.inbox.send(Inbox::Spoke(self.session_id, message)).await.is_ok()
-    }
-    /// Returns when the leader ended the session.
-    pub(crate) async fn over(&self) {
-        self.is_over.cancelled().await;
-    }
+    pub(super) said: Said,
 }
 
 /// The edges' way to the leader. Cheap to clone.
@@ -337,25 +318,17 @@ impl Handle {
         &self.shared.identity
     }
 
-    /// Opens a session for a stream. `read` gets the edge's end of it and reads the stream
-    /// until that says that it is over. None when the loop has ended.
-    pub(crate) async fn open_session<R, F>(
+    /// Opens a session for what an agent says, which is dropped when the leader ends it. Gives what
+    /// the leader says; none when the loop has ended.
+    pub(crate) async fn open_session(
         &self,
         principal: Option<Principal>,
         address: SourceAddr,
-        read: R,
-    ) -> Option<Receiver<Fenced>>
-    where
-        R: FnOnce(Session) -> F,
-        F: Future<Output = ()> + Send + 'static,
-    {
+        said: Said,
+    ) -> Option<Receiver<Fenced>> {
         let session_id = SessionId(self.shared.sessions_made.fetch_add(1, Ordering::Relaxed));
         let (sender, receiver) = outbox::queue();
-        let is_over = CancellationToken::new();
-        let guard = is_over.clone().drop_guard();
-        let session = Session { inbox: self.shared.agents_inbox.clone(), session_id, is_over };
-        let reader = Box::pin(read(session));
-        let opening = Opening { session_id, principal, address, sender, guard, reader };
+        let opening = Opening { session_id, principal, address, sender, said };
         self.shared.agents_inbox.send(Inbox::Open(Box::new(opening))).await.ok()?;
         Some(receiver)
     }

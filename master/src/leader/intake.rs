@@ -7,7 +7,7 @@ use resources::id::Term;
 use resources::operation::Operation;
 use tokio::task::JoinError;
 
-use super::event::{Event, SessionId};
+use super::event::Event;
 use super::handle::{self, Inbox};
 use super::waiting::AskReply;
 use super::{Job, Leader};
@@ -48,17 +48,16 @@ impl Leader {
             Inbox::InverseAnswers(reply) => drop(reply.send(self.core.inverse_answers())),
             Inbox::AllOffers(reply) => drop(reply.send(self.core.outstanding_offers())),
             Inbox::Open(opening) => {
-                let handle::Opening { session_id, principal, address, sender, guard, reader } =
-                    *opening;
-                self.outboxes.open(session_id, sender, guard);
-                self.readers.spawn(async move {
-                    reader.await;
-                    session_id
-                });
+                let handle::Opening { session_id, principal, address, sender, said } = *opening;
+                self.outboxes.open(session_id, sender, self.hearing.open(session_id, said));
                 events.push(Event::SessionOpened { session_id, principal, address });
             }
             Inbox::Spoke(session_id, message) => {
                 events.push(Event::SessionSpoke { session_id, message: *message });
+            }
+            Inbox::Ended(session_id) => {
+                self.outboxes.close(session_id);
+                events.push(Event::SessionClosed { session_id });
             }
         }
     }
@@ -93,20 +92,6 @@ impl Leader {
                 events.push(Event::StreamEnded { stream_id });
             }
             Err(error) => tracing::error!(%error, "the watcher of a scheduler's stream failed"),
-        }
-    }
-
-    pub(super) fn session_ended(
-        &mut self,
-        reader: Result<SessionId, JoinError>,
-        events: &mut Vec<Event>,
-    ) {
-        match reader {
-            Ok(session_id) => {
-                self.outboxes.close(session_id);
-                events.push(Event::SessionClosed { session_id });
-            }
-            Err(error) => tracing::error!(%error, "the reader of an agent's stream failed"),
         }
     }
 }

@@ -9,7 +9,8 @@
 //! `sessions.rs`, `liveness.rs`, `frameworks.rs`, `offers.rs`, `inverse.rs`, `tasks.rs`,
 //! `feedback.rs`, `reclaiming.rs`, `counts.rs`; `messages.rs`, `constraints.rs`, `display.rs`; then
 //! the shell: `intake.rs`, `turn.rs`, `office.rs`, `clock.rs`, `propose.rs` (times, ids, batches),
-//! `outbox.rs`, `streams.rs`, `waiting.rs`; beside the loop, `relaying.rs` and `steward.rs`.
+//! `outbox.rs`, `hearing.rs`, `streams.rs`, `waiting.rs`; beside the loop, `relaying.rs` and
+//! `steward.rs`.
 
 mod accepting;
 mod agents;
@@ -28,6 +29,7 @@ mod feedback;
 mod forgetting;
 mod frameworks;
 mod handle;
+mod hearing;
 mod intake;
 mod inverse;
 mod liveness;
@@ -80,7 +82,6 @@ pub use self::core::{Forgetting, Rate, Removal, Share};
 pub use self::counts::{AgentCounts, Counts, OfferCounts, OperationCounts};
 pub use self::event::{SessionView, SessionViews};
 pub use self::handle::Handle;
-pub(crate) use self::handle::Session;
 pub(crate) use self::outbox::Fenced;
 pub use self::request::{
     Accepted, Administration, Call, Granted, NotSettled, ProposeFailure, Refusal, Request, Ruling,
@@ -89,8 +90,9 @@ pub use self::request::{
 pub use self::view::{AgentView, Consistency, Leadership, MasterIdentity, ReadFailure, View};
 pub(crate) use self::watching::{Happening, Piece};
 
-use self::event::{Event, SessionId};
+use self::event::Event;
 use self::handle::{INBOX_MESSAGES_MAX, Inbox, Shared};
+use self::hearing::Hearing;
 use self::intake::noted;
 use self::office::Following;
 use self::outbox::Outboxes;
@@ -160,7 +162,9 @@ pub struct Leader {
     /// Apart, because agents wait for room where calls are refused: they would leave them none.
     agents_inbox: mpsc::Receiver<Inbox>,
     jobs: JoinSet<Job>,
-    readers: JoinSet<SessionId>,
+    hearing: Hearing,
+    /// The task behind `hearing`.
+    reading: JoinSet<()>,
     /// Each ends when its scheduler's stream does.
     watchers: JoinSet<StreamId>,
     leadership: watch::Sender<Leadership>,
@@ -186,6 +190,7 @@ impl Leader {
     pub fn start(node: Node<Replica>, config: Config) -> Handle {
         let (inbox_sender, inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
         let (agents_sender, agents_inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
+        let (hearing, reading) = Hearing::to(agents_sender.clone());
         let (leadership, leadership_receiver) = watch::channel(Leadership::Unknown);
         let (sessions, sessions_receiver) = watch::channel(SessionViews::default());
         let (counts, counts_receiver) = watch::channel(Arc::default());
@@ -212,7 +217,8 @@ impl Leader {
             inbox,
             agents_inbox,
             jobs: JoinSet::new(),
-            readers: JoinSet::new(),
+            hearing,
+            reading: JoinSet::from_iter([reading]),
             watchers: JoinSet::new(),
             leadership,
             sessions,
@@ -254,7 +260,6 @@ impl Leader {
                     events.push(noted(applied, self.core.term()));
                 }
                 Some(job) = self.jobs.join_next() => self.finished(job, &mut events),
-                Some(reader) = self.readers.join_next() => self.session_ended(reader, &mut events),
                 Some(watcher) = self.watchers.join_next() => {
                     self.stream_ended(watcher, &mut events);
                 }

@@ -166,7 +166,7 @@ impl Leader {
             tracing::warn!("batches were still in flight at the end");
         }
         self.waiting.end();
-        self.readers.shutdown().await;
+        self.reading.shutdown().await;
         self.watchers.shutdown().await;
     }
 }

@@ -16,7 +16,7 @@ use resources::operation::Operation;
 use resources::resource::{Labels, Reservation, ReservationKind, Resource};
 use resources::role::Role;
 use resources::value::{Scalar, Value};
-use tokio::sync::oneshot;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::*;
 use crate::state::command::SourceAddr;
@@ -126,22 +126,10 @@ struct Agent {
 
 impl Agent {
     async fn register(master: &Master, applied: &[Operation]) -> Self {
-        let (say, mut said) = mpsc::unbounded_channel();
-        let (over, _is_over) = oneshot::channel::<()>();
-        let read = |session: Session| async move {
-            let _over = over;
-            loop {
-                tokio::select! {
-                    () = session.over() => break,
-                    message = said.recv() => {
-                        let Some(message) = message else { break };
-                        session.say(Box::new(message)).await;
-                    }
-                }
-            }
-        };
+        let (say, said) = mpsc::unbounded_channel();
+        let said = UnboundedReceiverStream::new(said).map(Box::new).boxed();
         let address = SourceAddr("127.0.0.1:1".into());
-        let hear = master.handle.open_session(None, address, read).await.unwrap();
+        let hear = master.handle.open_session(None, address, said).await.unwrap();
         say.send(AgentMessage::Register(Box::new(registration(applied)))).unwrap();
         let mut agent = Self { id: AgentId::parse("unknown").unwrap(), say, hear };
         match agent.next().await {
@@ -153,7 +141,7 @@ impl Agent {
     }
 
     async fn next(&mut self) -> MasterMessage {
-        within(self.hear.next()).await.expect("the session is open").1
+        *within(self.hear.next()).await.expect("the session is open").1
     }
 
     async fn orders(&mut self) -> Vec<Order> {

@@ -74,7 +74,7 @@ impl Leader {
             Action::AnswerWait(waiter_id, answer) => self.waiting.answer_wait(waiter_id, *answer),
             Action::Send(session_id, message) => {
                 let is_sent =
-                    fence.is_some_and(|fence| self.outboxes.send(session_id, fence, *message));
+                    fence.is_some_and(|fence| self.outboxes.send(session_id, fence, message));
                 if !is_sent {
                     self.outboxes.close(session_id);
                     return Some(Event::SessionClosed { session_id });
