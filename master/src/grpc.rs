@@ -102,7 +102,10 @@ impl Agents {
             .ok_or_else(|| Status::unavailable("this master is stopping"))?;
         let mut response = Response::new(Body::new(Outbound::new(messages, forbidden)));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        response.headers_mut().insert(RETURN_AFTER, wait_ms.into());
+        let mut wait_ms = HeaderValue::from(wait_ms);
+        // No other answer has the same: HTTP/2 is not to keep it in its table.
+        wait_ms.set_sensitive(true);
+        response.headers_mut().insert(RETURN_AFTER, wait_ms);
         Ok(response)
     }
 

@@ -21,6 +21,7 @@ use resources::id::{AgentId, CheckpointId, Principal, Seq};
 use resources::message::{AgentMessage, ExecutorExit, Instruction, MasterMessage, Order};
 use resources::opaque::Opaque;
 use resources::task::{ExecutorName, StatusUpdate};
+use resources::text::Text;
 use resources::time::Timestamp;
 use resources::trie::Trie;
 
@@ -38,7 +39,8 @@ use crate::state::rejection::RegistrationRefusal;
 #[derive(Debug)]
 pub(super) struct Sessions {
     pings: Pings,
-    by_id: BTreeMap<SessionId, Session>,
+    /// Boxed: ids ascend, which leaves half the places of the tree empty.
+    by_id: BTreeMap<SessionId, Box<Session>>,
     live: BTreeMap<AgentId, SessionId>,
     /// Live sessions by the time of their last ping.
     pinged: BTreeSet<(Timestamp, SessionId)>,
@@ -95,7 +97,7 @@ struct Session {
 struct Peer {
     checkpoint_id: CheckpointId,
     boot_counter: u64,
-    place: (String, String, u16),
+    place: (Text, Text, u16),
 }
 
 /// A session whose agent is registered.
@@ -147,7 +149,7 @@ impl Sessions {
         address: SourceAddr,
     ) {
         let (peer, standing, owed) = (None, None, Vec::new());
-        self.by_id.insert(id, Session { principal, address, peer, standing, owed });
+        self.by_id.insert(id, Box::new(Session { principal, address, peer, standing, owed }));
     }
 
     pub(super) fn is_open(&self, id: SessionId) -> bool {

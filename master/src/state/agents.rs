@@ -271,7 +271,7 @@ impl State {
         let alarm = agent.count_from_before(registration);
         let standing = agent.status.standing();
         let checkpoint_id = agent.checkpoint_id.clone();
-        self.by_checkpoint.insert_mut(checkpoint_id.clone(), id.clone());
+        self.by_checkpoint.insert(checkpoint_id.clone(), id.clone());
         self.agents.insert(id.clone(), Arc::new(agent));
         let change = Change::AgentAdded(id.clone(), checkpoint_id);
         let mut effects = vec![Effect::Change(change)];
@@ -361,7 +361,7 @@ impl State {
         agent.pending = renamed;
         self.move_tasks(agent, old, &new);
         self.agents.remove(old);
-        self.by_checkpoint.insert_mut(agent.checkpoint_id.clone(), new.clone());
+        self.by_checkpoint.insert(agent.checkpoint_id.clone(), new.clone());
         agent.id = new;
     }
 }

@@ -76,7 +76,7 @@ impl State {
                 continue;
             }
             self.agents.remove(agent_id);
-            self.by_checkpoint.remove_mut(&agent.checkpoint_id);
+            self.by_checkpoint.remove(&agent.checkpoint_id);
             let (agent_id, confirmed_seq) = (agent_id.clone(), agent.confirmed_seq);
             let forgotten = Forgotten { agent_id: agent_id.clone(), confirmed_seq };
             self.keep_forgotten(agent.checkpoint_id.clone(), forgotten);
@@ -101,7 +101,7 @@ impl State {
         let Some(agent) = self.recalled(now, registration) else { return };
         self.forgotten.remove_mut(&agent.checkpoint_id);
         self.forgotten_ids.remove_mut(&agent.id);
-        self.by_checkpoint.insert_mut(agent.checkpoint_id.clone(), agent.id.clone());
+        self.by_checkpoint.insert(agent.checkpoint_id.clone(), agent.id.clone());
         self.agents.insert(agent.id.clone(), Arc::new(agent));
     }
 }

@@ -57,7 +57,7 @@ pub struct Framework {
     /// Operations by its own names for them, until it has acknowledged their end.
     pub operations: PersistentMap<OperationId, OperationId>,
     /// Agents where it has tasks or executors on record, and how many.
-    pub agents: PersistentMap<AgentId, u64>,
+    pub agents: Trie<AgentId, u64>,
 }
 
 /// Whether a framework is there.
@@ -86,7 +86,7 @@ impl Framework {
             unreachable_tasks: 0,
             completed_tasks: PersistentMap::default(),
             operations: PersistentMap::default(),
-            agents: PersistentMap::default(),
+            agents: Trie::default(),
         }
     }
 

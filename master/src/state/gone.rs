@@ -55,7 +55,7 @@ impl State {
         let ended = open.map(|record| gone_with_its_agent(record, now.wall)).collect();
         effects.extend(self.keep_settled(ended));
         self.agents.remove(agent_id);
-        self.by_checkpoint.remove_mut(&agent.checkpoint_id);
+        self.by_checkpoint.remove(&agent.checkpoint_id);
         let held = agent.total.checkpointed();
         for resource in held.iter() {
             let (agent_id, resource) = (agent_id.clone(), Box::new(resource.clone()));

@@ -126,7 +126,7 @@ pub struct State {
     /// Public addresses that masters announced when they led.
     masters: BTreeMap<MasterId, String>,
     agents: Trie<AgentId, Arc<Agent>>,
-    by_checkpoint: PersistentMap<CheckpointId, AgentId>,
+    by_checkpoint: Trie<CheckpointId, AgentId>,
     agents_made: u64,
     /// Agents that were given up, for ever.
     gone: PersistentMap<AgentId, Arc<Gone>>,
@@ -204,7 +204,7 @@ impl Default for State {
             leader: None,
             masters: BTreeMap::new(),
             agents: Trie::default(),
-            by_checkpoint: PersistentMap::default(),
+            by_checkpoint: Trie::default(),
             agents_made: 0,
             gone: PersistentMap::default(),
             gone_checkpoints: PersistentMap::default(),

@@ -246,7 +246,7 @@ impl Peer {
         Self {
             checkpoint_id: registration.checkpoint_id.clone(),
             boot_counter: registration.boot_counter,
-            place: (hostname.clone(), host.clone(), *port),
+            place: (hostname.as_str().into(), host.as_str().into(), *port),
         }
     }
 }

@@ -250,7 +250,7 @@ impl FrameworkRow {
             unreachable_tasks: 0,
             completed_tasks: PersistentMap::default(),
             operations: PersistentMap::default(),
-            agents: PersistentMap::default(),
+            agents: Trie::default(),
         };
         (self.number, framework)
     }

@@ -278,7 +278,7 @@ impl Reader {
             self.state.operations.insert(record.operation_id.clone(), Arc::clone(record));
         }
         let (id, checkpoint_id) = (agent.id.clone(), agent.checkpoint_id.clone());
-        self.state.by_checkpoint.insert_mut(checkpoint_id, id.clone());
+        self.state.by_checkpoint.insert(checkpoint_id, id.clone());
         self.state.agents.insert(id, Arc::new(agent));
         Ok(())
     }

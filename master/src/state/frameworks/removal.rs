@@ -7,6 +7,7 @@ use resources::id::FrameworkId;
 use resources::message::Instruction;
 use resources::persistent::PersistentMap;
 use resources::task::{ExecutorName, StatusReason, TaskState};
+use resources::trie::Trie;
 
 use super::super::agents::Agent;
 use super::super::command::{Absence, Change, Effect, Response};
@@ -83,7 +84,7 @@ impl Framework {
             self.complete(task);
         }
         self.unreachable_tasks = 0;
-        self.agents = PersistentMap::default();
+        self.agents = Trie::default();
         self.operations = PersistentMap::default();
         effects
     }

@@ -30,13 +30,13 @@ impl Framework {
     /// One more task or executor of it is on this agent.
     pub(in crate::state) fn arrive(&mut self, agent_id: &AgentId) {
         let count = self.agents.get(agent_id).copied().unwrap_or_default();
-        self.agents.insert_mut(agent_id.clone(), count + 1);
+        self.agents.insert(agent_id.clone(), count + 1);
     }
     fn leave(&mut self, agent_id: &AgentId) {
         match self.agents.get_mut(agent_id) {
             Some(count) if *count > 1 => *count -= 1,
             Some(_) | None => {
-                self.agents.remove_mut(agent_id);
+                self.agents.remove(agent_id);
             }
         }
     }
