@@ -16,8 +16,9 @@ use thiserror::Error;
 pub use self::event::{Event, Outcome};
 use crate::state::{Effect, Moment, State};
 
-/// How much is kept, by [`Event::weight`]: some ten thousands of events, and some ten MiB.
-const WEIGHT_MAX: usize = 1 << 16;
+/// How much is kept, by [`Event::weight`]: some ten thousands of events, and some ten MiB. One
+/// more comes before the oldest goes, and must not double the room of the list.
+const WEIGHT_MAX: usize = (1 << 16) - 1;
 
 /// Where an event stands: its entry of the log, and its number in there, from 1. Told to clients,
 /// who go on behind it at any master.

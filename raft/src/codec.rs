@@ -62,7 +62,8 @@ fn required<T>(field: Option<T>, name: &'static str) -> Result<T, Undecodable> {
 }
 
 pub(crate) fn encode_batch<C: Serialize>(batch: &Batch<C>) -> Bytes {
-    pack(batch).into()
+    // The log keeps it for a while and counts its length: not with the room that it grew in.
+    Bytes::copy_from_slice(&pack(batch))
 }
 
 pub(crate) fn decode_batch<C: DeserializeOwned>(bytes: &[u8]) -> Result<Batch<C>, Undecodable> {

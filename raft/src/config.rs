@@ -132,7 +132,7 @@ impl Default for Limits {
             message_bytes: 32 << 20,
             commit_bytes: 4 << 20,
             journal_bytes: 4 << 20,
-            cache_bytes: 32 << 20,
+            cache_bytes: 16 << 20,
             trail_bytes: 0,
             queue_bytes: 64 << 20,
         }

@@ -13,7 +13,7 @@ use crate::error::StartError;
 
 /// Pages kept in memory. What is read again and again, the log and the state keep themselves; the
 /// database's own default would hold a gigabyte.
-const CACHE_BYTES: usize = 16 << 20;
+const CACHE_BYTES: usize = 4 << 20;
 /// A file that was large once stays so: a single page in use at its end is enough. At the start it
 /// is compacted if it is longer than this, and than so many times what it holds.
 const COMPACTED_FROM_BYTES: u64 = 256 << 20;
