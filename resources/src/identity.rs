@@ -30,7 +30,7 @@ impl Encoder {
         self.reservations(&resource.reservations);
         self.flag(resource.disk.is_some());
         self.optional(resource.disk_source(), Self::disk_source);
-        self.optional_text(resource.allocation_role.as_ref().map(Role::as_str));
+        self.optional_text(resource.allocation_role.as_deref().map(Role::as_str));
         self.flag(resource.revocable);
         self.flag(resource.shared);
         self.optional_text(resource.provider_id.as_ref().map(|id| id.as_str()));

@@ -57,7 +57,7 @@ impl Operation {
     #[must_use]
     pub fn allocated_to(self, role: &Role) -> Self {
         self.map(|resource| Resource {
-            allocation_role: resource.allocation_role.or_else(|| Some(role.clone())),
+            allocation_role: resource.allocation_role.or_else(|| Some(Box::new(role.clone()))),
             ..resource
         })
     }

@@ -26,9 +26,10 @@ pub struct Resource {
     /// What kind of disk, and the volume on it. Copies share it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<Arc<Disk>>,
-    /// The role it is offered or used under; only while allocated.
+    /// The role it is offered or used under; only while allocated. Boxed like the provider:
+    /// nothing on record has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub allocation_role: Option<Role>,
+    pub allocation_role: Option<Box<Role>>,
     /// May be taken back at any time.
     #[serde(default)]
     pub revocable: bool,
@@ -37,7 +38,7 @@ pub struct Resource {
     pub shared: bool,
     /// The resource provider that holds it; none for the agent itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub provider_id: Option<ProviderId>,
+    pub provider_id: Option<Box<ProviderId>>,
 }
 
 impl Resource {
@@ -85,6 +86,11 @@ impl Resource {
     pub fn push_reservation(mut self, reservation: Reservation) -> Self {
         self.reservations.push(reservation);
         self
+    }
+    /// The same, allocated to `role`.
+    #[must_use]
+    pub fn allocated_to(self, role: &Role) -> Self {
+        Self { allocation_role: Some(Box::new(role.clone())), ..self }
     }
     /// The same without the top reservation.
     #[must_use]
@@ -154,7 +160,7 @@ impl Resource {
     /// Whether it is allocated to `role` or to a descendant of it.
     #[must_use]
     pub fn is_allocated_below(&self, role: &Role) -> bool {
-        let allocated = self.allocation_role.as_ref();
+        let allocated = self.allocation_role.as_deref();
         allocated.is_some_and(|own| own == role || own.is_strict_subrole_of(role))
     }
 }

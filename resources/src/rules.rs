@@ -37,7 +37,7 @@ impl Caller<'_> {
             Self::Operator(_) => return Err(InvalidOperation::Allocated(boxed(resource))),
             Self::Framework(framework) => framework,
         };
-        let Some(role) = &resource.allocation_role else {
+        let Some(role) = resource.allocation_role.as_deref() else {
             return Err(InvalidOperation::NotAllocated(boxed(resource)));
         };
         if !framework.roles.contains(role) {

@@ -141,7 +141,7 @@ fn unique_volumes<'a>(resources: impl IntoIterator<Item = &'a Resource>) -> Resu
 fn single_role(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse> {
     let mut known: Option<&Role> = None;
     for resource in resources {
-        let Some(role) = &resource.allocation_role else {
+        let Some(role) = resource.allocation_role.as_deref() else {
             return Err(InvalidUse::NotAllocated(Box::new(resource.clone())));
         };
         let first = *known.get_or_insert(role);
@@ -202,7 +202,7 @@ mod tests {
     fn allocated(text: &str, role: &str) -> Vec<Resource> {
         let role = Role::parse(role).unwrap();
         let parsed = parse::resources_text(text, &Role::star()).unwrap();
-        let allocate = |r: &Resource| Resource { allocation_role: Some(role.clone()), ..r.clone() };
+        let allocate = |r: &Resource| r.clone().allocated_to(&role);
         parsed.iter().map(allocate).collect()
     }
 

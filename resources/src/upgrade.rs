@@ -45,13 +45,14 @@ impl TryFrom<ResourceForm> for Resource {
             value,
             reservations: reservations.into(),
             disk: disk.map(Arc::new),
-            allocation_role,
+            allocation_role: allocation_role.map(Box::new),
             revocable: form.revocable.is_some(),
             shared,
             provider_id: provider_id
                 .map(ProviderId::parse)
                 .transpose()
-                .map_err(InvalidResource::ProviderId)?,
+                .map_err(InvalidResource::ProviderId)?
+                .map(Box::new),
         })
     }
 }

@@ -21,9 +21,7 @@ pub(super) fn stored<T: prost::Message + Default>(bytes: &Opaque) -> T {
 }
 
 fn allocated(resources: &[Resource], role: &resources::role::Role) -> Vec<v1::Resource> {
-    let allocated = resources
-        .iter()
-        .map(|resource| Resource { allocation_role: Some(role.clone()), ..resource.clone() });
+    let allocated = resources.iter().map(|resource| resource.clone().allocated_to(role));
     let allocated: Vec<Resource> = allocated.collect();
     list_to_wire(&allocated, Format::Post)
 }

@@ -68,7 +68,9 @@ impl<'a> Viewer<'a> {
     pub fn sees(&self, resource: &Resource) -> bool {
         let reserved = resource.reservations.iter().map(|level| &level.role);
         self.sees_every_role
-            || reserved.chain(&resource.allocation_role).all(|role| self.sees_role(role.as_str()))
+            || reserved
+                .chain(resource.allocation_role.as_deref())
+                .all(|role| self.sees_role(role.as_str()))
     }
 
     /// What of these may be seen.

@@ -70,7 +70,7 @@ pub(crate) fn form(resource: &Resource) -> ResourceForm {
 
 /// A resource, allocated to a role.
 pub(crate) fn allocated(resource: &Resource, role: &Role) -> Resource {
-    Resource { allocation_role: Some(role.clone()), ..resource.clone() }
+    resource.clone().allocated_to(role)
 }
 
 /// Seconds since the Unix epoch of a wall time.

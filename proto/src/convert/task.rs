@@ -165,7 +165,7 @@ fn allocated(
 ) -> Result<Vec<Resource>, InvalidWire> {
     let mut resources = list_from_wire(field, wire)?;
     for resource in &mut resources {
-        resource.allocation_role.get_or_insert_with(|| role.clone());
+        resource.allocation_role.get_or_insert_with(|| Box::new(role.clone()));
     }
     Ok(resources)
 }

@@ -60,7 +60,7 @@ pub(super) fn volume() -> Resource {
     Resource {
         reservations: vec![reservation(ReservationKind::Dynamic, "ads")].into(),
         disk: Some(disk.into()),
-        allocation_role: Some(Role::parse("ads").unwrap()),
+        allocation_role: Some(Box::new(Role::parse("ads").unwrap())),
         revocable: true,
         shared: true,
         ..plain("disk", Value::Scalar(Scalar::from_milli(512_001)))

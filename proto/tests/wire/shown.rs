@@ -77,9 +77,9 @@ fn every_field_is_shown() {
     let known = json!({"user": "eve", "executor_id": {"value": "e"}, "statuses": [status],
         "status_update_state": "TASK_RUNNING", "status_update_uuid": uuid});
     let mut resources = samples();
-    resources.push(Resource { provider_id: Some("p".parse().unwrap()), ..refined() });
+    resources.push(Resource { provider_id: Some(Box::new("p".parse().unwrap())), ..refined() });
     let allocated = resources.iter().cloned().map(|resource| {
-        let allocation_role = Role::parse("ads/web").ok();
+        let allocation_role = Role::parse("ads/web").ok().map(Box::new);
         resource::to_wire(&Resource { allocation_role, ..resource }, Format::Post)
     });
     let expected = v1::Task { resources: allocated.collect(), ..task(&[&given, &known]) };
@@ -129,8 +129,7 @@ fn every_field_of_an_agent_is_shown() {
     };
     let time = |nanoseconds| Some(v1::TimeInfo { nanoseconds });
     let allocated = || {
-        let own =
-            all.iter().map(|it| Resource { allocation_role: Some(role.clone()), ..it.clone() });
+        let own = all.iter().map(|it| it.clone().allocated_to(&role));
         own.map(|resource| resource::to_wire(&resource, Format::Endpoint))
     };
     let expected = get_agents::Agent {

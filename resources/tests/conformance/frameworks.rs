@@ -80,7 +80,7 @@ fn task(case: TaskCase) -> Result<(), String> {
 fn allocated(forms: &[ResourceForm], role: &Role) -> Result<Vec<Resource>, &'static str> {
     let read = |form: &ResourceForm| {
         let resource = Resource::try_from(form.clone()).map_err(|error| error.class())?;
-        let allocation_role = resource.allocation_role.or_else(|| Some(role.clone()));
+        let allocation_role = resource.allocation_role.or_else(|| Some(Box::new(role.clone())));
         Ok(Resource { allocation_role, ..resource })
     };
     forms.iter().map(read).collect()

@@ -130,7 +130,7 @@ fn operation(wire: &Value) -> Result<Operation, Refused> {
 fn set(forms: &[ResourceForm], allocation: Option<&Role>) -> Resources {
     let read = |form: &ResourceForm| {
         let resource = Resource::try_from(form.clone()).expect("the case's own resources");
-        Resource { allocation_role: allocation.cloned(), ..resource }
+        Resource { allocation_role: allocation.cloned().map(Box::new), ..resource }
     };
     forms.iter().map(read).collect()
 }

@@ -31,10 +31,10 @@ fn identity(resource: &Resource) -> Identity<'_> {
         (&resource.name, resource.value.kind(), &resource.reservations),
         (resource.disk.is_some(), resource.disk_source()),
         (
-            resource.allocation_role.as_ref(),
+            resource.allocation_role.as_deref(),
             resource.revocable,
             resource.shared,
-            resource.provider_id.as_ref(),
+            resource.provider_id.as_deref(),
         ),
         is_whole.then_some(&resource.value),
     )
@@ -43,7 +43,7 @@ fn identity(resource: &Resource) -> Identity<'_> {
 fn allocated() -> impl Strategy<Value = Resource> {
     let role = prop_oneof![Just(None), Just(Some("ads")), Just(Some("ads/eu"))];
     (resource(), role).prop_map(|(resource, role)| {
-        let allocation_role = role.map(|role| Role::parse(role).expect("a valid role"));
+        let allocation_role = role.map(|role| Box::new(Role::parse(role).expect("a valid role")));
         Resource { allocation_role, ..resource }
     })
 }
@@ -132,7 +132,7 @@ proptest! {
         let role = Role::parse("ads/eu").unwrap();
         let allocated = operation.clone().allocated_to(&role);
         let all = |operation: &Operation| operation.consumed();
-        prop_assert!(all(&allocated).iter().all(|r| r.allocation_role.as_ref() == Some(&role)));
+        prop_assert!(all(&allocated).iter().all(|r| r.allocation_role.as_deref() == Some(&role)));
         prop_assert_eq!(allocated.unallocated(), operation);
     }
 }

@@ -171,7 +171,7 @@ fn the_message_travels_without_resources() {
     let wire = task(&json!({"command": null, "executor": executor, "labels": labels}));
     let asked = asked(&wire).unwrap();
     let ads = Role::parse("ads").unwrap();
-    assert_eq!(asked.resources[0].allocation_role.as_ref(), Some(&ads));
+    assert_eq!(asked.resources[0].allocation_role.as_deref(), Some(&ads));
     let (task, executor) = asked.into_domain();
     assert_eq!(task.resources[0].allocation_role, None);
     let stored = message(task.wire.as_bytes());
