@@ -1,6 +1,8 @@
 //! Agents: what each durably confirmed, the orders it has not confirmed yet, and the fold of
 //! both. Also how an agent is admitted. What its registration means is decided in
-//! `reconcile.rs`. Next: `operations.rs`.
+//! `reconcile.rs`. Next: `agents/status.rs`.
+
+mod status;
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,14 +11,14 @@ use resources::collection::Resources;
 use resources::earlier::Earlier;
 use resources::id::{AgentId, CheckpointId, FrameworkId, LogIndex, Seq};
 use resources::message::{AgentInfo, Order, Registration};
-use resources::persistent::PersistentMap;
+use resources::persistent::{PersistentMap, Shared};
 use resources::resource::Resource;
 use resources::role::Role;
 use resources::task::ExecutorName;
 use resources::time::Timestamp;
 use resources::trie::Trie;
-use serde::{Deserialize, Serialize};
 
+pub use self::status::{AgentStatus, Divergence, Regression};
 use super::activation::Activation;
 use super::command::{Change, Effect, Response, Standing};
 use super::operations::OperationRecord;
@@ -52,7 +54,7 @@ pub struct Agent {
     /// Wall time of its last registration that was written, for display.
     pub reregistered_at: Option<Timestamp>,
     /// What it declares, as a set.
-    pub base: Resources,
+    pub base: Arc<Resources>,
     /// What it durably reported, at `confirmed_seq`: the total before the orders after it.
     pub(super) confirmed: Earlier,
     /// The last order that it confirmed.
@@ -69,13 +71,13 @@ pub struct Agent {
     pub resource_version: u64,
     /// What it held when an operator chose, and at which order: it goes on from `confirmed_seq`
     /// once it is told. None after its next confirmation.
-    pub adopts: Option<Held>,
+    pub adopts: Option<Box<Held>>,
     /// Volumes whose directory is missing or not the one that was made.
     pub unavailable: Vec<Resource>,
     /// Volumes that are not destroyed like others.
     pub(super) safeguards: PersistentMap<VolumeName, Safeguard>,
     /// On which terms its reservations and volumes are held.
-    pub(super) tenure: Tenure,
+    pub(super) tenure: Shared<Tenure>,
     /// What tasks that have not ended and executors use; a shared volume has a share for each.
     pub used: Resources,
     /// The same by framework and role.
@@ -84,68 +86,6 @@ pub struct Agent {
     pub tasks: Trie<TaskName, Seq>,
     /// Executors other than those of commands.
     pub executors: PersistentMap<ExecutorName, Arc<Executor>>,
-}
-
-/// How an agent's disk compares with the log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AgentStatus {
-    /// As the log says.
-    Registered,
-    /// Behind what it confirmed: its disk was restored. No operations until an operator chooses.
-    Regressed {
-        /// Where its disk stands.
-        applied_seq: Seq,
-        /// What it holds and the log does not know; never deleted.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        foreign: Vec<Resource>,
-        /// What the log knows and it does not hold; never made again unasked.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        missing: Vec<Resource>,
-        /// What of it the two lists were made of; none until it told its total.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        held: Option<Held>,
-    },
-    /// At the right order with other contents. No operations until an operator chooses.
-    Diverged {
-        /// What it holds and the log does not know; never deleted.
-        foreign: Vec<Resource>,
-        /// What the log knows and it does not hold; never made again unasked.
-        missing: Vec<Resource>,
-        /// What of it the two lists were made of; none until it told its total.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        held: Option<Held>,
-    },
-}
-
-impl AgentStatus {
-    /// Its kind alone.
-    #[must_use]
-    pub const fn standing(&self) -> Standing {
-        match self {
-            Self::Registered => Standing::InStep,
-            Self::Regressed { .. } => Standing::Regressed,
-            Self::Diverged { .. } => Standing::Diverged,
-        }
-    }
-}
-
-impl fmt::Display for AgentStatus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Registered => f.write_str("REGISTERED"),
-            Self::Regressed { applied_seq, foreign, missing, held: None } => {
-                debug_assert!(foreign.is_empty() && missing.is_empty(), "made of nothing");
-                write!(f, "REGRESSED at {applied_seq}")
-            }
-            Self::Regressed { applied_seq, foreign, missing, held: Some(_) } => {
-                let (foreign, missing) = (foreign.len(), missing.len());
-                write!(f, "REGRESSED at {applied_seq}, {foreign} foreign, {missing} missing")
-            }
-            Self::Diverged { foreign, missing, held: _ } => {
-                write!(f, "DIVERGED, {} foreign, {} missing", foreign.len(), missing.len())
-            }
-        }
-    }
 }
 
 impl Agent {
@@ -168,13 +108,13 @@ impl Agent {
             confirmed_seq: Seq(0),
             pending: Trie::default(),
             total: base.clone(),
-            base,
+            base: Arc::new(base),
             next_seq: Seq(1),
             resource_version: now.index.0,
             adopts: None,
             unavailable: registration.unavailable.clone(),
             safeguards: PersistentMap::default(),
-            tenure: Tenure::default(),
+            tenure: Shared::default(),
             used: Resources::new(),
             used_by: PersistentMap::default(),
             tasks: Trie::default(),
@@ -204,7 +144,7 @@ impl Agent {
     pub fn outstanding(&self, from: Seq) -> impl Iterator<Item = Order> + '_ {
         let sendable = match self.status {
             AgentStatus::Registered => true,
-            AgentStatus::Regressed { .. } | AgentStatus::Diverged { .. } => false,
+            AgentStatus::Regressed(_) | AgentStatus::Diverged(_) => false,
         };
         let orders = sendable.then(|| self.pending.iter().skip_while(move |(seq, _)| **seq < from));
         orders.into_iter().flatten().map(|(_, record)| record.order())
@@ -283,13 +223,17 @@ impl State {
         (response, effects)
     }
 
-    /// Machines that came one after the other mostly declare the same, which is then kept once.
+    /// Machines that came one after the other mostly declare the same and have no terms, which is
+    /// then kept once.
     pub(super) fn share_declared(&self, agent: &mut Agent) {
-        let neighbour = self.agents.near(&agent.id);
-        if let Some(like) = neighbour.filter(|it| it.info.resources == agent.info.resources) {
+        let Some(like) = self.agents.near(&agent.id) else { return };
+        if like.info.resources == agent.info.resources {
             agent.total = agent.total.shared_with(&like.base);
-            agent.base = like.base.clone();
+            agent.base = Arc::clone(&like.base);
             Arc::make_mut(&mut agent.info).resources = Arc::clone(&like.info.resources);
+        }
+        if like.tenure == agent.tenure {
+            agent.tenure = like.tenure.clone();
         }
     }
 

@@ -93,12 +93,12 @@ impl Agent {
         }
         match &self.status {
             AgentStatus::Registered => Ok(()),
-            AgentStatus::Regressed { applied_seq, .. } => Err(Rejection::Regressed {
+            AgentStatus::Regressed(regression) => Err(Rejection::Regressed {
                 agent_id: self.id.clone(),
-                applied_seq: *applied_seq,
+                applied_seq: regression.applied_seq,
                 confirmed_seq: self.confirmed_seq,
             }),
-            AgentStatus::Diverged { .. } => Err(Rejection::Diverged { agent_id: self.id.clone() }),
+            AgentStatus::Diverged(_) => Err(Rejection::Diverged { agent_id: self.id.clone() }),
         }
     }
 

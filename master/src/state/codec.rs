@@ -331,7 +331,7 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
         next_seq: agent.next_seq,
         resource_version: agent.resource_version,
         unavailable: agent.unavailable.clone(),
-        adopts: agent.adopts,
+        adopts: agent.adopts.as_deref().copied(),
         safeguards: agent.safeguards.iter().map(|(name, of)| (name.clone(), of.clone())).collect(),
     };
     let confirmed = agent

@@ -260,20 +260,20 @@ fn reregistered(
     agent.status = if is_regressed {
         found.push(format!("at order {applied_seq}, had confirmed {}", known.confirmed_seq));
         match &known.status {
-            AgentStatus::Regressed { applied_seq: stood, .. } if *stood == applied_seq => {
+            AgentStatus::Regressed(stood) if stood.applied_seq == applied_seq => {
                 known.status.clone()
             }
-            AgentStatus::Registered
-            | AgentStatus::Regressed { .. }
-            | AgentStatus::Diverged { .. } => AgentStatus::regressed(applied_seq),
+            AgentStatus::Registered | AgentStatus::Regressed(_) | AgentStatus::Diverged(_) => {
+                AgentStatus::regressed(applied_seq)
+            }
         }
     } else if found.is_empty() {
         AgentStatus::Registered
     } else {
         match &known.status {
             // What is known of the difference stays.
-            AgentStatus::Diverged { .. } => known.status.clone(),
-            AgentStatus::Registered | AgentStatus::Regressed { .. } => AgentStatus::diverged(),
+            AgentStatus::Diverged(_) => known.status.clone(),
+            AgentStatus::Registered | AgentStatus::Regressed(_) => AgentStatus::diverged(),
         }
     };
     let naming = naming(known, registration);
@@ -292,7 +292,7 @@ fn reregistered(
 
 /// Whether an operator chose for it, and it has not heard of that.
 fn is_to_be_told(known: &Agent, registration: &Registration) -> bool {
-    let stood = known.adopts.filter(|held| held.applied_seq == registration.applied_seq);
+    let stood = known.adopts.as_deref().filter(|held| held.applied_seq == registration.applied_seq);
     stood.is_some() && known.confirmed().has_digest(registration.resources_digest)
 }
 
@@ -326,13 +326,13 @@ fn other_operation(known: &Agent, registration: &Registration) -> Option<String>
 /// otherwise; here it only has to fit.
 fn rebase(agent: &mut Agent, registration: &Registration) -> Result<(), RegistrationRefusal> {
     let base = declared(registration);
-    if base == agent.base {
+    if base == *agent.base {
         return Ok(());
     }
     let incompatible = |reason: String| RegistrationRefusal::Incompatible { reason };
     let confirmed = apply_checkpointed(&base, &agent.confirmed().checkpointed())
         .map_err(|misfit| incompatible(misfit.to_string()))?;
-    agent.base = base;
+    agent.base = base.into();
     match agent.refold(confirmed, &[]).first() {
         None => Ok(()),
         Some(record) => Err(incompatible(format!("incompatible agent resources for {record}"))),

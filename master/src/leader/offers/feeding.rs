@@ -41,7 +41,7 @@ impl Offers {
         // What an agent holds that the log does not know must not be offered away.
         let is_in_step = match agent.status {
             AgentStatus::Registered => true,
-            AgentStatus::Regressed { .. } | AgentStatus::Diverged { .. } => false,
+            AgentStatus::Regressed(_) | AgentStatus::Diverged(_) => false,
         };
         if is_live && is_in_step && agent.activation.is_active() {
             self.allocator.agent_standing(agent_id, Standing::Active);

@@ -266,7 +266,7 @@ impl Agent {
         self.confirmed_seq = upto;
         self.next_seq = self.next_seq.max(upto.next());
         self.status = AgentStatus::Registered;
-        self.adopts = Some(held);
+        self.adopts = Some(Box::new(held));
         settled.extend(self.refold(confirmed, &[]));
         settled
     }

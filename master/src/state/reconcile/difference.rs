@@ -8,7 +8,7 @@ use resources::id::{AgentId, Seq};
 use resources::resource::Resource;
 use serde::{Deserialize, Serialize};
 
-use super::super::agents::{Agent, AgentStatus};
+use super::super::agents::{Agent, AgentStatus, Divergence, Regression};
 use super::super::command::{Effect, Response};
 use super::super::rejection::{Rejection, list};
 use super::super::{Moment, State, limits};
@@ -43,14 +43,12 @@ impl AgentStatus {
     /// What differs, once the agent has told its total.
     #[must_use]
     pub fn difference(&self) -> Option<Difference> {
-        match self {
-            Self::Registered => None,
-            Self::Regressed { foreign, missing, held, .. }
-            | Self::Diverged { foreign, missing, held } => {
-                let (foreign, missing) = (foreign.clone(), missing.clone());
-                held.map(|held| Difference { held, foreign, missing })
-            }
-        }
+        let (held, foreign, missing) = match self {
+            Self::Registered => return None,
+            Self::Regressed(it) => (it.held?, &it.foreign, &it.missing),
+            Self::Diverged(it) => (it.held?, &it.foreign, &it.missing),
+        };
+        Some(Difference { held, foreign: foreign.clone(), missing: missing.clone() })
     }
 
     /// The same kind with other lists.
@@ -61,21 +59,22 @@ impl AgentStatus {
         };
         match self {
             Self::Registered => Self::Registered,
-            Self::Regressed { applied_seq, .. } => {
-                Self::Regressed { applied_seq: *applied_seq, foreign, missing, held }
+            Self::Regressed(it) => {
+                Self::Regressed(Box::new(Regression { foreign, missing, held, ..**it }))
             }
-            Self::Diverged { .. } => Self::Diverged { foreign, missing, held },
+            Self::Diverged(_) => Self::Diverged(Box::new(Divergence { foreign, missing, held })),
         }
     }
 
     /// Of an agent whose disk was restored to this order.
-    pub(super) const fn regressed(applied_seq: Seq) -> Self {
-        Self::Regressed { applied_seq, foreign: Vec::new(), missing: Vec::new(), held: None }
+    pub(super) fn regressed(applied_seq: Seq) -> Self {
+        let (foreign, missing) = (Vec::new(), Vec::new());
+        Self::Regressed(Box::new(Regression { applied_seq, foreign, missing, held: None }))
     }
 
     /// Of an agent that holds something else, which is not known yet.
-    pub(in crate::state) const fn diverged() -> Self {
-        Self::Diverged { foreign: Vec::new(), missing: Vec::new(), held: None }
+    pub(in crate::state) fn diverged() -> Self {
+        Self::Diverged(Box::default())
     }
 }
 
@@ -92,8 +91,8 @@ impl State {
         let agent = self.agent(agent_id)?;
         let is_awaited = match &agent.status {
             AgentStatus::Registered => false,
-            AgentStatus::Regressed { applied_seq: stands, .. } => *stands == applied_seq,
-            AgentStatus::Diverged { .. } => true,
+            AgentStatus::Regressed(stands) => stands.applied_seq == applied_seq,
+            AgentStatus::Diverged(_) => true,
         };
         let told: Resources = held.iter().cloned().collect();
         let held = Held { applied_seq, digest: told.digest() };
@@ -115,16 +114,16 @@ impl State {
             .ok_or_else(|| Rejection::UnknownAgent { agent_id: agent_id.clone() })?;
         let status = match &agent.status {
             AgentStatus::Registered => return Ok((Response::Done, Vec::new())),
-            AgentStatus::Regressed { applied_seq, .. } => {
-                let Some(held) = held.filter(|held| held.applied_seq == *applied_seq) else {
+            AgentStatus::Regressed(stands) => {
+                let Some(held) = held.filter(|held| held.applied_seq == stands.applied_seq) else {
                     return Ok((Response::Done, Vec::new()));
                 };
                 let (foreign, missing) = (foreign.to_vec(), missing.to_vec());
                 agent.status.with(Some(Difference { held, foreign, missing }))
             }
-            AgentStatus::Diverged { .. } => {
+            AgentStatus::Diverged(_) => {
                 let (foreign, missing) = (foreign.to_vec(), missing.to_vec());
-                AgentStatus::Diverged { foreign, missing, held }
+                AgentStatus::Diverged(Box::new(Divergence { foreign, missing, held }))
             }
         };
         if agent.status == status {
@@ -142,7 +141,7 @@ impl Agent {
     /// long as it may not know.
     #[must_use]
     pub fn adoption(&self) -> Option<(Seq, u128)> {
-        self.adopts.map(|held| (self.confirmed_seq, held.digest))
+        self.adopts.as_ref().map(|held| (self.confirmed_seq, held.digest))
     }
 }
 

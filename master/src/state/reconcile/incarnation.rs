@@ -72,6 +72,6 @@ impl Agent {
     pub(super) fn count_from(&mut self, applied_seq: Seq, registration: &Registration) {
         self.confirmed_seq = self.confirmed_seq.max(applied_seq);
         self.next_seq = self.next_seq.max(self.confirmed_seq.next());
-        self.adopts = Some(Held { applied_seq, digest: registration.resources_digest });
+        self.adopts = Some(Box::new(Held { applied_seq, digest: registration.resources_digest }));
     }
 }

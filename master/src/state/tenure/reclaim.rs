@@ -41,7 +41,7 @@ impl Agent {
     /// How many steps a look at `now`, in cluster time, would take for leases and purges.
     #[must_use]
     pub fn steps_due(&self, now: Timestamp) -> usize {
-        let Tenure { leases, claims, .. } = &self.tenure;
+        let Tenure { leases, claims, .. } = &*self.tenure;
         if leases.is_empty() && claims.is_empty() {
             return 0;
         }
