@@ -231,6 +231,16 @@ impl Resources {
         }
         shared
     }
+    /// Keeps once the entries that another set has too. Costs what this one is long.
+    pub fn share_entries(&mut self, other: &Self) {
+        for own in self.clone().held() {
+            let key = own.bytes();
+            if let Some(same) = other.at(&key).filter(|same| *same == own && !same.is_clone_of(own))
+            {
+                self.put(&key, Some(same.clone()));
+            }
+        }
+    }
     /// Every element changed; what becomes equal merges.
     #[must_use]
     pub fn map(&self, change: impl Fn(&Resource) -> Resource) -> Self {

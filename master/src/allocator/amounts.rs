@@ -70,30 +70,39 @@ pub(super) fn is_countable(resource: &Resource) -> bool {
 /// Kinds that need no further memory: cpus, mem, disk, and one more.
 const NEAR: usize = 4;
 
-/// A sum per kind, in thousandths.
+/// A sum per kind, in thousandths. Each agent has several.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Amounts {
-    near: [i128; NEAR],
-    far: Vec<i128>,
+    near: [i64; NEAR],
+    /// What has no room there, by kind: further kinds, and what exceeds 64 bits.
+    #[expect(clippy::box_collection, reason = "one word instead of three, and seldom there")]
+    far: Option<Box<Vec<i128>>>,
 }
 
 impl Amounts {
     pub(super) fn get(&self, kind: usize) -> i128 {
-        match kind.checked_sub(NEAR) {
-            None => self.near[kind],
-            Some(far) => self.far.get(far).copied().unwrap_or_default(),
-        }
+        let near = self.near.get(kind).copied().unwrap_or_default();
+        i128::from(near) + self.far().get(kind).copied().unwrap_or_default()
     }
     pub(super) fn add_one(&mut self, kind: usize, amount: i128) {
-        match kind.checked_sub(NEAR) {
-            None => self.near[kind] += amount,
-            Some(far) => {
-                if self.far.len() <= far {
-                    self.far.resize(far + 1, 0);
-                }
-                self.far[far] += amount;
-            }
+        if let Some(near) = self.near.get_mut(kind)
+            && let Ok(sum) = i64::try_from(i128::from(*near) + amount)
+        {
+            *near = sum;
+            return;
         }
+        let far = self.far.get_or_insert_default();
+        if far.len() <= kind {
+            far.resize(kind + 1, 0);
+        }
+        far[kind] += amount;
+    }
+    fn far(&self) -> &[i128] {
+        self.far.as_deref().map_or(&[], Vec::as_slice)
+    }
+    /// Kinds beyond so many were never touched.
+    fn kinds(&self) -> usize {
+        self.far().len().max(NEAR)
     }
     pub(super) fn add(&mut self, other: &Self) {
         for (kind, amount) in other.iter() {
@@ -110,16 +119,42 @@ impl Amounts {
     }
     /// The kinds with their amounts; amounts of zero too.
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, i128)> + '_ {
-        self.near.iter().chain(&self.far).copied().enumerate()
+        (0..self.kinds()).map(|kind| (kind, self.get(kind)))
     }
 }
 
 /// Trailing kinds that were never touched do not matter.
 impl PartialEq for Amounts {
     fn eq(&self, other: &Self) -> bool {
-        let far = self.far.len().max(other.far.len());
-        (0..NEAR + far).all(|kind| self.get(kind) == other.get(kind))
+        (0..self.kinds().max(other.kinds())).all(|kind| self.get(kind) == other.get(kind))
     }
 }
 
 impl Eq for Amounts {}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn sums_are_exact_beyond_64_bits(steps in vec((0..NEAR + 2, any::<i64>()), 0..40)) {
+            let (mut amounts, mut sums) = (Amounts::default(), [0; NEAR + 2]);
+            for (kind, amount) in steps {
+                amounts.add_one(kind, amount.into());
+                sums[kind] += i128::from(amount);
+            }
+            let mut other = Amounts::default();
+            for (kind, sum) in sums.into_iter().enumerate() {
+                prop_assert_eq!(amounts.get(kind), sum);
+                other.add_one(kind, sum);
+            }
+            prop_assert_eq!(&amounts, &other);
+            amounts.subtract(&other);
+            prop_assert!(amounts.is_zero());
+        }
+    }
+}

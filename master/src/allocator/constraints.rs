@@ -201,13 +201,13 @@ mod tests {
     fn agent() -> AgentProfile {
         let attribute = |name: &str, value| Attribute { name: name.to_owned(), value };
         AgentProfile {
-            hostname: "node-7".to_owned(),
-            attributes: vec![
+            hostname: "node-7".into(),
+            attributes: Box::new([
                 attribute("rack", AttributeValue::Text("r1".to_owned())),
                 attribute("rack", AttributeValue::Text("r2".to_owned())),
                 attribute("level", AttributeValue::Scalar(Scalar::from_milli(2000))),
-            ],
-            region: Some("north".to_owned()),
+            ]),
+            region: Some("north".into()),
             ..AgentProfile::default()
         }
     }

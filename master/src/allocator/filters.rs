@@ -99,6 +99,11 @@ impl Filters {
             move |filter: &&Filter| parts.clone().all(|part| filter.refused.contains(part));
         own.into_iter().flatten().filter(covers)
     }
+    /// Something that is refused of an agent.
+    pub(super) fn any_of(&self, agent: AgentIndex) -> Option<&Resources> {
+        let (_, filters) = self.by_agent.get(agent.0)?.iter().next()?;
+        Some(&filters.last()?.refused)
+    }
     /// Whether there is any refusal of this pair.
     pub(super) fn has(&self, agent: AgentIndex, client: NodeId) -> bool {
         self.by_agent.get(agent.0).is_some_and(|own| own.get(&client).is_some())

@@ -17,7 +17,7 @@ use super::view::Capabilities;
 pub(super) struct Free {
     pub(super) unreserved: Resources,
     reserved: Few<Role, Resources>,
-    shared: Vec<Resource>,
+    shared: Box<[Resource]>,
     /// The scalars of `reserved` and `shared`.
     owned: Amounts,
     has_revocable: bool,
@@ -39,7 +39,7 @@ impl Free {
         }
         let has_revocable = free.iter().any(|resource| resource.revocable);
         let has_refined = free.iter().chain(&shared).any(Resource::is_refined);
-        Self { unreserved, reserved, shared, owned, has_revocable, has_refined }
+        Self { unreserved, reserved, shared: shared.into(), owned, has_revocable, has_refined }
     }
 
     /// Whether nothing is free, shared volumes aside.

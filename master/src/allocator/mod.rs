@@ -212,6 +212,10 @@ impl Allocator {
         let agent = self.agents[index.0].as_mut()?;
         if std::mem::take(&mut agent.is_stale) {
             let has_changed = agent.recount(&mut self.books.kinds);
+            // What an ACCEPT leaves is both free and refused.
+            if let Some(refused) = self.filters.any_of(index) {
+                agent.free.unreserved.share_entries(refused);
+            }
             self.books.restate(agent);
             if has_changed {
                 self.ask_everything(index);

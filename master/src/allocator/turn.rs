@@ -64,7 +64,7 @@ impl<'a> Run<'a> {
 
     /// Whether something of an agent can be offered to anybody.
     fn check_agent(&self, agent: &Agent) -> Result<(), Obstacle> {
-        let is_listed = |hosts: &BTreeSet<String>| hosts.contains(&agent.profile.hostname);
+        let is_listed = |hosts: &BTreeSet<String>| hosts.contains(&*agent.profile.hostname);
         if agent.standing == Standing::Inactive {
             Err(Obstacle::Inactive)
         } else if !self.settings.whitelist.as_ref().is_none_or(is_listed) {
@@ -337,7 +337,7 @@ fn check_pair(settings: &Settings, agent: &Agent, client: &Client) -> Result<(),
     let capabilities = client.capabilities;
     let has_gpus = agent.has_gpus && settings.filter_gpu_resources;
     let is_remote = match (&settings.region, &agent.profile.region) {
-        (Some(own), Some(region)) => own != region,
+        (Some(own), Some(region)) => region != own,
         (None, _) | (_, None) => false,
     };
     if has_gpus && !capabilities.gpu_resources {

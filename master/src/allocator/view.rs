@@ -12,6 +12,7 @@ use resources::message::Attribute;
 use resources::persistent::PersistentMap;
 use resources::quantity::Quantities;
 use resources::role::Role;
+use resources::text::Text;
 
 use super::constraints::Constraints;
 
@@ -82,13 +83,13 @@ impl MinAllocatable {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AgentProfile {
     /// Its hostname, for the whitelist and for constraints.
-    pub hostname: String,
+    pub hostname: Text,
     /// Its attributes, for constraints.
-    pub attributes: Vec<Attribute>,
+    pub attributes: Box<[Attribute]>,
     /// Region of its fault domain.
-    pub region: Option<String>,
+    pub region: Option<Text>,
     /// Zone of its fault domain.
-    pub zone: Option<String>,
+    pub zone: Option<Text>,
     /// Whether it lacks HIERARCHICAL_ROLE: then it is not offered to roles with a slash.
     pub lacks_hierarchical_role: bool,
 }

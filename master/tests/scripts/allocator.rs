@@ -231,12 +231,12 @@ impl Play {
                 };
                 let attributes = words.named.get("attributes");
                 let profile = AgentProfile {
-                    hostname: text("host").unwrap_or_else(|| name.to_owned()),
+                    hostname: text("host").map_or_else(|| name.into(), Into::into),
                     attributes: attributes
                         .map(|text| text.split(',').map(attribute).collect())
                         .unwrap_or_default(),
-                    region: text("region"),
-                    zone: text("zone"),
+                    region: text("region").map(Into::into),
+                    zone: text("zone").map(Into::into),
                     lacks_hierarchical_role: words.plain.contains(&"flat"),
                 };
                 own.total = list(words.plain[2]);

@@ -111,3 +111,13 @@ fn sharing_changes_nothing_but_the_memory() {
     assert!(shared.entries().eq(own.entries()));
     assert!(std::ptr::eq(shared.iter().next().unwrap(), other.iter().next().unwrap()));
 }
+
+#[test]
+fn equal_entries_of_two_sets_are_kept_once() {
+    let [a, b, c] = ["a", "b", "c"].map(|id| volume("ads", id, "data"));
+    let other = Resources::from_iter([a.clone(), volume("ads", "b", "elsewhere")]);
+    let mut own = Resources::from_iter([&a, &b, &c]);
+    own.share_entries(&other);
+    assert!(own.iter().eq([&a, &b, &c]));
+    assert!(std::ptr::eq(own.counterpart(&a).unwrap(), other.counterpart(&a).unwrap()));
+}

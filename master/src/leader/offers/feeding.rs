@@ -161,8 +161,8 @@ impl Offers {
 
 fn profile(agent: &Agent) -> AgentProfile {
     AgentProfile {
-        hostname: agent.info.hostname.clone(),
-        attributes: agent.info.attributes.clone(),
+        hostname: agent.info.hostname.as_str().into(),
+        attributes: agent.info.attributes.as_slice().into(),
         ..AgentProfile::default()
     }
 }
