@@ -21,7 +21,7 @@ use serde::Serialize;
 
 use super::App;
 use super::about;
-use super::document::Document;
+use super::document::{Document, Joined};
 use super::error::Failure;
 use super::incoming::Incoming;
 use super::offers::Offers;
@@ -151,6 +151,8 @@ pub(super) async fn metrics_snapshot(app: &App, incoming: &Incoming) -> Result<R
 
 /// Room for most answers, so that they are not moved while they grow.
 const TYPICAL_BYTES: usize = 2_048;
+/// Bytes of a list that are kept in one block until they are sent.
+const LIST_PART_BYTES: usize = 32 << 10;
 
 /// A value as JSON, or as a call of the function that `?jsonp=` names.
 pub(super) fn json(incoming: &Incoming, value: &impl Serialize) -> Result<Response, Failure> {
@@ -168,6 +170,30 @@ pub(super) fn json(incoming: &Incoming, value: &impl Serialize) -> Result<Respon
     let mut response = Response::new(Body::from(body));
     response.headers_mut().insert(CONTENT_TYPE, content_type(function));
     Ok(response)
+}
+
+/// The same of a list, whose entries take several times the memory of their text: each is written
+/// before the next one is made, and what is sent is let go.
+pub(super) fn list(
+    incoming: &Incoming,
+    entries: impl Iterator<Item = impl Serialize>,
+) -> Result<Response, Failure> {
+    document(incoming, |document| {
+        let (mut text, mut count) = (b"[".to_vec(), 0);
+        for (place, entry) in entries.enumerate() {
+            Joined::ByCommas.before(place, &mut text);
+            put(&entry, &mut text);
+            count += 1;
+            if text.len() >= LIST_PART_BYTES {
+                let part = Box::<[u8]>::from(&*text);
+                document.part(count, move |out| out.extend_from_slice(&part));
+                text.clear();
+                count = 0;
+            }
+        }
+        text.push(b']');
+        document.text(text);
+    })
 }
 
 /// The same of a message of Mesos.
@@ -254,6 +280,21 @@ mod tests {
         assert_eq!(answer("/slaves?jsonp=f.g").await, script);
         for wrong in ["", "alert(1)", "a%3Cb"] {
             assert_eq!(answer(&format!("/slaves?jsonp={wrong}")).await.0, 400, "{wrong}");
+        }
+    }
+
+    #[tokio::test]
+    async fn lists_of_any_length_are_whole() {
+        let request = Request::builder().uri("/api/v1/agents?jsonp=f").body(Body::empty()).unwrap();
+        let incoming = Incoming::new(request, SourceAddr("test".into()));
+        for (count, width) in
+            [(0, 0), (1, 1), (1, LIST_PART_BYTES), (3, LIST_PART_BYTES), (9_000, 40)]
+        {
+            let entries: Vec<String> =
+                (0..count).map(|number| format!("{number:width$}")).collect();
+            let body = list(&incoming, entries.iter()).unwrap().into_body();
+            let sent = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+            assert_eq!(sent, format!("f({});", serde_json::to_string(&entries).unwrap()));
         }
     }
 }

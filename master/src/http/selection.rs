@@ -98,12 +98,12 @@ impl Selection {
     ) -> Result<Response, Failure> {
         let entries = entries.filter(|(place, _)| self.after.as_ref().is_none_or(|it| place > it));
         let mut entries = entries.filter(|(_, entry)| self.is_wanted(entry));
-        let (mut page, mut last) = (Vec::new(), None);
-        for (place, entry) in entries.by_ref().take(self.limit) {
-            page.push(entry);
+        let mut last = None;
+        let page = entries.by_ref().take(self.limit).map(|(place, entry)| {
             last = Some(place);
-        }
-        let mut response = read::json(incoming, &page)?;
+            entry
+        });
+        let mut response = read::list(incoming, page)?;
         if let Some(last) = last.filter(|_| entries.next().is_some())
             && let Ok(link) = HeaderValue::from_str(&next(incoming, &last)?)
         {
