@@ -227,3 +227,23 @@ fn like_agents_keep_what_they_declare_once() {
         assert_eq!(other.total.to_string(), "cpus:2; mem:64");
     }
 }
+
+/// Goal S6 rests on these: the allocator rounds each record up to a class of sizes, and a word more
+/// costs up to a quarter. `benches/memory.rs` and `holdfast bench agents` measure the whole.
+#[test]
+fn records_stay_in_their_classes_of_sizes() {
+    use resources::resource::{Disk, Reservation, Resource};
+
+    let word = size_of::<usize>();
+    let sizes = [
+        ("resource", size_of::<Resource>() + word, 80),
+        ("stack", size_of::<Reservation>() + word, 80),
+        ("volume", size_of::<Disk>() + 2 * word, 96),
+        ("place in a set", size_of::<resources::collection::Resources>(), 32),
+        ("task", size_of::<super::Task>() + 2 * word, 112),
+        ("agent", size_of::<super::Agent>() + 2 * word, 512),
+    ];
+    for (what, bytes, class) in sizes {
+        assert!(bytes <= class, "{what}: {bytes} bytes, more than {class}");
+    }
+}
