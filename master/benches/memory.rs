@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use master::state::command::{CommandKind, Response};
 use master::state::{OperationState, limits};
+use mimalloc::MiMalloc;
 use resources::id::AgentId;
 use resources::operation::Operation;
 use resources::resource::{
@@ -21,6 +22,10 @@ use resources::role::Role;
 use resources::value::{Range, Ranges, Scalar, Value};
 
 use self::rig::Log;
+
+/// That of the shipped program.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
 
 const AGENTS: u64 = 20_000;
 /// Reservations, and volumes, of each agent.

@@ -147,21 +147,10 @@ impl Bench {
         let address = self.cluster.masters()[leader].clone();
         let ids = self.agent_ids(&address).await?;
         self.offer(leader).await?;
-        let (begin, meter) = (Instant::now(), self.meter(leader)?);
-        let masters = self.cluster.masters();
-        load::reservations(&self.client, &masters, &ids, self.reservations).await?;
-        let committed = begin.elapsed();
-        self.nothing_pending().await?;
-        let sum = self.count * self.reservations;
-        say(&format!(
-            "{sum} reservations: committed after {:.2} s, confirmed by all agents after {:.2} s",
-            committed.as_secs_f64(),
-            begin.elapsed().as_secs_f64()
-        ))?;
-        self.tell_cost(leader, &meter, sum, "reservation")?;
+        self.reserve(leader, &ids).await?;
 
         let begin = Instant::now();
-        let mut tasks = Tasks::subscribe(&self.client, masters).await?;
+        let mut tasks = Tasks::subscribe(&self.client, self.cluster.masters()).await?;
         let leader = self.leader().await?;
         let meter = self.meter(leader)?;
         let ends = tasks.launch(ids.len(), self.tasks).await?;
@@ -178,6 +167,29 @@ impl Bench {
         self.change_leader(leader, &mut swarm, &ids).await?;
         swarm.end().await;
         Ok(())
+    }
+
+    /// Makes all reservations. The first half also fills what has a bound, such as the ended
+    /// operations and the caches, so that what one more costs is seen by the second.
+    async fn reserve(&self, leader: usize, ids: &[String]) -> Result<(), String> {
+        let (begin, meter) = (Instant::now(), self.meter(leader)?);
+        let (masters, half) = (self.cluster.masters(), self.reservations / 2);
+        load::reservations(&self.client, &masters, ids, 0..half).await?;
+        let at_half = self.resident(leader)?;
+        load::reservations(&self.client, &masters, ids, half..self.reservations).await?;
+        let committed = begin.elapsed();
+        self.nothing_pending().await?;
+        let sum = self.count * self.reservations;
+        say(&format!(
+            "{sum} reservations: committed after {:.2} s, confirmed by all agents after {:.2} s",
+            committed.as_secs_f64(),
+            begin.elapsed().as_secs_f64()
+        ))?;
+        let grown = self.resident(leader)?.saturating_sub(at_half) * 1024;
+        if let Some(each) = grown.checked_div((self.count * (self.reservations - half)) as u64) {
+            say(&format!("leader: {each} B for each reservation of the second half"))?;
+        }
+        self.tell_cost(leader, &meter, sum, "reservation")
     }
 
     /// What an offer costs the leader, with its end.

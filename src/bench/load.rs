@@ -1,6 +1,7 @@
 //! What an operator does to the emulated agents: reservations by transactions, and calls through a
 //! change of leader. Next: `tasks.rs`.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -30,16 +31,16 @@ fn labelled(agent_id: &str, label: String) -> Reservation {
     Reservation { agent_id: agent_id.to_owned(), label: Some(label), principal: Some(ROLE.into()) }
 }
 
-/// Reserves `each` times on every agent.
+/// Reserves on every agent once for each of these numbers, which is its label.
 pub(super) async fn reservations(
     client: &Client,
     masters: &[String],
     agents: &[String],
-    each: usize,
+    numbers: Range<usize>,
 ) -> Result<(), String> {
     let mut all = agents
         .iter()
-        .flat_map(|id| (0..each).map(move |number| labelled(id, number.to_string())))
+        .flat_map(|id| numbers.clone().map(move |number| labelled(id, number.to_string())))
         .map(|reservation| reservation.member(Verb::Reserve))
         .peekable();
     let mut calls = JoinSet::new();
