@@ -25,6 +25,7 @@ mod drill;
 mod events;
 mod frameworks;
 mod groups;
+mod http2;
 mod idempotency;
 mod lists;
 mod observed;

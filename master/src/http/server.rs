@@ -8,11 +8,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
 use edge::line;
 use edge::patience::{self, Conduct, HEAD_TIME_MAX};
-use http::header::CONNECTION;
-use http::{HeaderValue, Version};
+use http::header::{CONNECTION, CONTENT_LENGTH};
+use http::{HeaderValue, Method, Version};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -312,7 +313,9 @@ async fn serve(
         }
         // A stream of HTTP/2 keeps the room of this future for as long as its answer lasts.
         Box::pin(async move {
+            let is_bare = version == Version::HTTP_2 && request.method() == Method::HEAD;
             let answer = service.answer(request, source).await?;
+            let answer = if is_bare { head_of(answer) } else { answer };
             Ok::<_, Infallible>(ends.last(bypass.divert(seen.watch(answer, version)), version))
         })
     });
@@ -336,6 +339,14 @@ async fn serve(
     if let Err(error) = ended {
         tracing::debug!(%error, peer = %peer, "connection ended");
     }
+}
+
+/// The answer to HEAD. The library leaves the body out for HTTP/1.1 alone.
+fn head_of(mut answer: Response) -> Response {
+    if let Some(length) = answer.body().size_hint().exact().filter(|length| *length > 0) {
+        answer.headers_mut().insert(CONTENT_LENGTH, length.into());
+    }
+    answer.map(|_| Body::empty())
 }
 
 fn source_of(peer: SocketAddr) -> SourceAddr {
