@@ -12,7 +12,7 @@
 //! takes its call and does not answer, it waits twice as long as before: a leader that is slower
 //! than the turns would else spend all its time on calls that were given up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -80,7 +80,8 @@ pub(super) struct Patience {
 #[derive(Debug)]
 pub(super) struct Seeker {
     masters: Vec<Address>,
-    next: usize,
+    /// Their positions, the one that is asked next first.
+    order: VecDeque<usize>,
     hint: Option<Address>,
     /// The master that is asked now, when another one has named it.
     named: Option<Address>,
@@ -108,10 +109,11 @@ impl Seeker {
     /// A search that begins with any of them. Whatever is left to chance follows from `seed`.
     pub(super) fn new(masters: Vec<Address>, seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        let next = random.random_range(0..masters.len());
+        let mut order: VecDeque<usize> = (0..masters.len()).collect();
+        order.rotate_left(random.random_range(0..masters.len()));
         Self {
             masters,
-            next,
+            order,
             hint: None,
             named: None,
             last: None,
@@ -134,8 +136,8 @@ impl Seeker {
     pub(super) fn target(&mut self) -> Address {
         self.named = self.hint.take();
         self.named.clone().unwrap_or_else(|| {
-            let target = self.masters[self.next % self.masters.len()].clone();
-            self.next = (self.next + 1) % self.masters.len();
+            let target = self.masters[self.order[0]].clone();
+            self.order.rotate_left(1);
             target
         })
     }
@@ -169,9 +171,11 @@ impl Seeker {
         self.refusals = 0;
         self.unanswered = 0;
         self.unreachable.clear();
-        // The next search begins with the others: this one has just been lost.
-        if let Some(position) = self.masters.iter().position(|master| master == target) {
-            self.next = (position + 1) % self.masters.len();
+        // The next search begins with the others, as they are listed: that is mostly by their ids,
+        // and of those the lowest stands for election first. Each wrong guess costs a connection.
+        if let Some(lost) = self.masters.iter().position(|master| master == target) {
+            let others = (0..self.masters.len()).filter(|position| *position != lost);
+            self.order = others.chain([lost]).collect();
         }
     }
 

@@ -25,6 +25,17 @@ fn only_an_outage_that_lasts_is_warned_of() {
     assert_eq!(told, [false, false, true]);
 }
 
+/// When the second of three died, all agents went to the third and were sent on to the first.
+#[test]
+fn the_likely_successor_is_asked_first_and_the_lost_one_last() {
+    let mut seeker = seeker(&["a:1", "b:1", "c:1"]);
+    let asked = ["a:1", "b:1", "c:1"].map(|lost| {
+        seeker.registered(&address(lost), "S0", Term(1));
+        [(); 4].map(|()| seeker.target().to_string()).join(" ")
+    });
+    assert_eq!(asked, ["b:1 c:1 a:1 b:1", "a:1 c:1 b:1 a:1", "a:1 b:1 c:1 a:1"]);
+}
+
 #[test]
 fn all_masters_at_once_then_fast_then_slow() {
     let mut seeker = seeker(&["a:1", "b:1", "c:1"]);
