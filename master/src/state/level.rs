@@ -19,3 +19,5 @@ pub const PARTICULARS: u32 = 7;
 pub const AMENDMENTS: u32 = 8;
 /// Registrations that tell a large total by its quick digest.
 pub const QUICK_DIGESTS: u32 = 9;
+/// Safety fixes to `apply` after the first release.
+pub const HARDENING: u32 = 10;

@@ -100,7 +100,7 @@ use self::tenure::purges::{Purge, PurgeId};
 pub use self::transactions::{TransactionId, TransactionRecord, TransactionState};
 
 /// The highest feature level that this program knows.
-pub const LEVEL: u32 = level::QUICK_DIGESTS;
+pub const LEVEL: u32 = level::HARDENING;
 
 /// When and where in the log something happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
