@@ -38,7 +38,7 @@ impl Terminal {
         match command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn() {
             Ok(child) => Some(Self { child, shown: String::new() }),
             Err(error) => {
-                eprintln!("terminal: not run: script: {error}");
+                test_support::skip(format!("needs script: {error}"));
                 None
             }
         }

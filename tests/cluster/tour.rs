@@ -178,7 +178,7 @@ impl Shell {
 fn replay(heading: &str, folder: &Path, port: u16) {
     for tool in ["bash", "curl", "jq", "openssl"] {
         if let Err(error) = Command::new(tool).arg("--version").output() {
-            eprintln!("tour: not run: {tool}: {error}");
+            test_support::skip(format!("needs {tool}: {error}"));
             return;
         }
     }

@@ -1,8 +1,7 @@
 //! Black-box conformance: runs `check.py` beside this file against the built program and fails
 //! when a case fails. Owns no case; what waits for later is named in `waits.txt`. Without python3
-//! or PyYAML it says so in one line and passes, unless `CONFORMANCE=required` (as in CI).
+//! or PyYAML the test is skipped.
 
-use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -24,10 +23,7 @@ fn obstacle() -> Option<String> {
 #[test]
 fn black_box_cases() {
     if let Some(obstacle) = obstacle() {
-        let is_required = std::env::var_os("CONFORMANCE").is_some_and(|value| value == "required");
-        assert!(!is_required, "conformance cannot run: {obstacle}");
-        // Written past the capture of the test harness: a run without cases must be seen.
-        writeln!(std::io::stdout(), "conformance: not run: {obstacle}").unwrap();
+        test_support::skip(format!("needs python3 with PyYAML: {obstacle}"));
         return;
     }
     let mut command = Command::new("python3");
@@ -38,6 +34,6 @@ fn black_box_cases() {
     }
     command.env("HOLDFAST_BIN", env!("CARGO_BIN_EXE_holdfast"));
     command.env("PYTHONDONTWRITEBYTECODE", "1").stdin(Stdio::null());
-    // Its output goes past the capture too: the counts are part of what a test run says.
+    // The child's output is not captured, so every test run shows the counts.
     assert!(command.status().unwrap().success(), "see the cases above");
 }

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -324,6 +323,6 @@ fn alerts_fire_and_end() {
         Ok(output) => {
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }
-        Err(error) => writeln!(std::io::stdout(), "alerts: not run: promtool: {error}").unwrap(),
+        Err(error) => test_support::skip(format!("needs promtool: {error}")),
     }
 }

@@ -1,0 +1,1 @@
+//! Agents keep their identity and data when masters are replaced, rolled back or rebuilt.

@@ -1,0 +1,1 @@
+//! Consensus under damaged files, removed masters and peer authentication.

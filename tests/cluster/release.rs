@@ -1,0 +1,1 @@
+//! Data written by the released version opens whole.

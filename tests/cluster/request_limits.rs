@@ -1,0 +1,1 @@
+//! Oversized requests are refused quickly and in bounded memory.

@@ -1,0 +1,1 @@
+//! Resources become free only after their last user has ended.

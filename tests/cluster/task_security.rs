@@ -1,0 +1,1 @@
+//! Tasks run as the right user, with only their own files and environment.

@@ -1,0 +1,1 @@
+//! Volumes keep their identity and data through restores and full disks.
