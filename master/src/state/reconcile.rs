@@ -286,7 +286,7 @@ fn reregistered(
     let is_news = agent.status != known.status && !found.is_empty();
     let alarm = is_news.then(|| format!("{}: {}", known.id, found.join(", ")));
     let known_as = known.id.clone();
-    let lost = Lost::of(known, registration);
+    let lost = Lost::of(state, known, registration);
     Ok(Reregistered { agent: Box::new(agent), known_as, naming, settled, alarm, lost })
 }
 
