@@ -87,8 +87,11 @@ impl Core {
             actions.push(Action::Checkpoint(writes));
         }
         actions.extend(out.runs.into_iter().map(Action::Run));
-        if !matches!(self.session, Session::Registered(_)) {
-            return;
+        match self.session {
+            Session::Registered(_) => {}
+            // The registration that is under way still lists these executors.
+            Session::Registering(_) => return self.tasks.defer_exits(out.exits),
+            Session::Closed | Session::Opened => return,
         }
         let statuses = self.tasks.outgoing();
         if !statuses.is_empty() {

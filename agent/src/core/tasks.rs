@@ -156,6 +156,7 @@ pub(super) struct Tasks {
     dirty: Dirty,
     held: Dirty,
     held_runs: Vec<Run>,
+    held_exits: Vec<ExecutorExit>,
     out: Out,
     completed_tasks: VecDeque<CompletedTask>,
     completed_executors: VecDeque<(ExecutorName, ExecutorRow)>,
@@ -189,6 +190,7 @@ impl Tasks {
             dirty: Dirty::default(),
             held: Dirty::default(),
             held_runs: Vec::new(),
+            held_exits: Vec::new(),
             out: Out::default(),
             completed_tasks: VecDeque::new(),
             completed_executors: VecDeque::new(),
@@ -226,9 +228,15 @@ impl Tasks {
         out
     }
 
+    /// Keeps exits that cannot be sent yet for the next flush.
+    pub(super) fn defer_exits(&mut self, exits: Vec<ExecutorExit>) {
+        self.out.exits = exits;
+    }
+
     /// The held rows as they are by now, and what comes after them.
     pub(super) fn release(&mut self) -> (Vec<TaskWrite>, Vec<Run>) {
         let held = std::mem::take(&mut self.held);
+        self.out.exits.append(&mut self.held_exits);
         self.dirty.statuses.retain(|name| !held.tasks.contains(name));
         let released = (self.writes(&held), std::mem::take(&mut self.held_runs));
         // One that subscribed meanwhile could not be told yet.

@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 
 use resources::id::{Seq, TaskId};
+use resources::message::ExecutorExit;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, Launch, StatusReason, TaskInfo, TaskState};
 
 use super::event::{Facts, Run, Start, Tell, executor_name};
+use super::life::STATUS_UNKNOWN;
 use super::row::{ExecutorKind, ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow};
 use super::{Executor, Phase, Task, Tasks};
 use crate::core::event::VolumeKey;
@@ -29,7 +31,23 @@ impl Tasks {
             let framework_id = launch.framework_id.clone();
             self.tasks.contains_key(&TaskName { framework_id, task_id: task.task_id.clone() })
         });
-        known.map(|task| format!("task {} is here already", task.task_id))
+        let known = known.map(|task| format!("task {} is here already", task.task_id));
+        known.or_else(|| launch.needed().iter().find_map(|resource| self.conflict(resource)))
+    }
+
+    /// The live user of a non-shared volume or of a port that a launch needs. Masters avoid such
+    /// launches, but may not know the user: after a restore, or below feature level 10.
+    fn conflict(&self, needed: &Resource) -> Option<String> {
+        if let Some(key) = VolumeKey::of(needed).filter(|_| !needed.shared) {
+            return Some(format!("persistent volume {key} is in use by {}", self.user_of(&key)?));
+        }
+        if needed.name != "ports" {
+            return None;
+        }
+        let overlaps = |used: &Resource| {
+            used.name == needed.name && needed.value.subtract(&used.value) != needed.value
+        };
+        Some(format!("{needed} is in use by {}", self.user_where(overlaps)?))
     }
 
     /// Carries out a launch. Tasks in `killed` are to end before they begin.
@@ -59,6 +77,10 @@ impl Tasks {
                     self.traits_of(&name.framework_id).or_lost(state)
                 };
                 self.say_as_agent(name, state, reason, message);
+            }
+            // The master counts the executor's resources as used until it hears of an exit.
+            if launch.is_executor_new && !self.executors.contains_key(&name) {
+                self.held_exits.push(ExecutorExit { executor: name, status: STATUS_UNKNOWN });
             }
             return;
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use resources::id::{FrameworkId, TaskId};
 use resources::message::ExecutorExit;
 use resources::opaque::Opaque;
+use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
 
 use super::event::{Doom, Found, Run, Said, TaskEvent, Tell, Word, executor_name};
@@ -14,7 +15,7 @@ use super::row::{ExecutorKind, TaskName};
 use super::{COMPLETED_EXECUTORS_MAX, Phase, Tasks, is_live, is_queued, is_staging};
 
 /// A wait status that stands for an executor which nobody saw end.
-const STATUS_UNKNOWN: i32 = -1;
+pub(super) const STATUS_UNKNOWN: i32 = -1;
 
 impl Tasks {
     pub(in crate::core) fn step(&mut self, event: TaskEvent) {
@@ -253,21 +254,32 @@ impl Tasks {
             }
             Found::Alive => {
                 executor.phase = Phase::Running;
-                // Its words came before: it was never told of a later group that is still queued.
-                // A command came with its supervisor.
-                let may_miss = executor.row.kind == ExecutorKind::Default;
-                let is_missed =
-                    |task: &super::Task| may_miss && is_queued(task) && is_staging(task);
-                for task in self.tasks_of(name, is_missed) {
-                    let (state, reason) =
-                        (traits.or_lost(TaskState::Dropped), StatusReason::AgentRestarted);
-                    let message = "the agent was restarted before the task was started";
-                    self.say_as_agent(&task, state, reason, message);
+                // A command came with its supervisor, so only a later group can be missed.
+                if executor.row.kind == ExecutorKind::Default {
+                    self.drop_missed(name, traits.or_lost(TaskState::Dropped));
                 }
                 if is_gone || self.is_retiring {
                     self.shut_down(name);
                 }
             }
+        }
+    }
+
+    /// Drops the groups that a supervisor had not accepted when the agent restarted. A busy
+    /// supervisor may still have them in its inbox, so it is told to kill them. That cannot keep
+    /// a task from touching its volume first: then only the executor's end proves the task's.
+    fn drop_missed(&mut self, name: &ExecutorName, state: TaskState) {
+        let is_missed = |task: &super::Task| is_queued(task) && is_staging(task);
+        let has_volume = |task: &super::Task| {
+            is_missed(task) && task.row.info.resources.iter().any(Resource::is_persistent_volume)
+        };
+        if !self.tasks_of(name, has_volume).is_empty() {
+            return self.shut_down(name);
+        }
+        for task in self.tasks_of(name, is_missed) {
+            let message = "the agent was restarted before the task was started";
+            self.say_as_agent(&task, state, StatusReason::AgentRestarted, message);
+            self.out.runs.push(Run::Kill(name.clone(), task.task_id, Some(Duration::ZERO)));
         }
     }
 

@@ -31,9 +31,12 @@ impl Tasks {
 
     /// The task that uses a volume, if one does.
     pub(in crate::core) fn user_of(&self, volume: &VolumeKey) -> Option<String> {
-        let holds = |list: &[Resource]| {
-            list.iter().any(|resource| VolumeKey::of(resource).as_ref() == Some(volume))
-        };
+        self.user_where(|resource| VolumeKey::of(resource).as_ref() == Some(volume))
+    }
+
+    /// A live task or an executor that has a resource for which `is_meant` holds.
+    pub(super) fn user_where(&self, is_meant: impl Fn(&Resource) -> bool) -> Option<String> {
+        let holds = |list: &[Resource]| list.iter().any(&is_meant);
         let tasks = self
             .tasks
             .iter()

@@ -170,6 +170,7 @@ impl Tasks {
 
     /// Without a session nothing is repeated: the next registration says everything.
     pub(in crate::core) fn hush(&mut self) {
+        self.out.exits.clear();
         self.retries.clear();
         for task in self.tasks.values_mut() {
             task.retry = None;
