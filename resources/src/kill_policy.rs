@@ -1,5 +1,5 @@
-//! How long a task may take to end by itself, as its framework said: the one thing in a
-//! `mesos.v1.TaskInfo` that whoever hands it on has to know. Next: `operation.rs`.
+//! The two fields of otherwise opaque messages that decide how a task ends: its grace period, and
+//! whether the agent or a custom executor supervises it. Next: `operation.rs`.
 
 use std::time::Duration;
 
@@ -18,6 +18,14 @@ pub fn grace_period(info: &Opaque) -> Option<Duration> {
     let nanoseconds = last(grace, nanoseconds)?.number()?;
     // Negative ones are large here, and mean at once.
     Some(i64::try_from(nanoseconds).map_or(Duration::ZERO, |_| Duration::from_nanos(nanoseconds)))
+}
+
+/// Whether a `mesos.v1.ExecutorInfo` has the type `DEFAULT`.
+#[must_use]
+pub fn is_default_executor(info: &Opaque) -> bool {
+    const TYPE: u64 = 15;
+    const DEFAULT: u64 = 1;
+    last(info.as_bytes(), TYPE).and_then(Field::number) == Some(DEFAULT)
 }
 
 /// The value of a field.

@@ -101,10 +101,14 @@ impl Core {
             Change::FrameworkUpdated(framework_id) => self.framework_updated(state, &framework_id),
             Change::FrameworkRemoved(framework_id) => {
                 self.offers.framework_removed(&framework_id);
-                self.tasks.framework_removed(&framework_id);
+                let owed = self.tasks.framework_removed(&framework_id).into_iter();
+                let owed = owed.filter(|_| state.awaits_ends());
+                let mut actions: Vec<Action> =
+                    owed.filter_map(|(id, ack)| self.sessions.instruct(&id, ack)).collect();
                 self.repeats.forget(&framework_id);
                 self.counts.by_framework.remove(&framework_id);
-                self.frameworks.removed(&framework_id).into_iter().collect()
+                actions.extend(self.frameworks.removed(&framework_id));
+                actions
             }
             Change::TaskMoved(task) => {
                 self.counts.came_to(task.state);

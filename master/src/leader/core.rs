@@ -340,7 +340,7 @@ impl Core {
         let mut actions = self.sessions.ping(now);
         actions.extend(self.liveness.tick(state, &self.sessions, now));
         actions.extend(self.sweeper.tick(state, now, self.wall(now)));
-        actions.extend(self.reclaimer.tick(state, &self.sessions, now));
+        actions.extend(self.reclaimer.tick(state, &mut self.sessions, now));
         actions.extend(self.frameworks.beat(now));
         actions.extend(self.frameworks.tick(state, now));
         let expired = self.offers.expired(now);

@@ -1,6 +1,6 @@
 //! What ends without a further call: volumes whose time in the trash is over, reservations whose
 //! lease is, and what purges claim. The leader looks for it; whether it is still due the state
-//! decides. Next: `agents.rs`.
+//! decides. The same pass finds agents that are late in confirming the end of a process. Next: `agents.rs`.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -22,6 +22,8 @@ use crate::state::{Agent, State};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A look ends once it has found so much to do: calls wait while that is applied.
 const STEPS_MAX: usize = 1_024;
+/// How long an agent may take to confirm the end of a process before it is asked to register again.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Looks for it now and then.
 #[derive(Debug, Default)]
@@ -40,7 +42,7 @@ impl Reclaimer {
     pub(super) fn tick(
         &mut self,
         state: &State,
-        sessions: &Sessions,
+        sessions: &mut Sessions,
         now: Timestamp,
     ) -> Vec<Action> {
         if self.next.is_some_and(|next| now < next) {
@@ -48,7 +50,11 @@ impl Reclaimer {
         }
         self.next = Some(now + INTERVAL);
         let (mut proposals, mut steps) = (Vec::new(), 0);
+        let mut actions = Vec::new();
         for agent in state.agents() {
+            if is_overdue(agent, sessions, now) {
+                actions.extend(sessions.superseded(&agent.id));
+            }
             proposals.extend(trash(agent, sessions, now).take(STEPS_MAX));
             if let due @ 1.. = agent.steps_due(now) {
                 proposals.push(Proposal::Reclaim { agent_id: agent.id.clone() });
@@ -59,8 +65,20 @@ impl Reclaimer {
                 break;
             }
         }
-        proposals.into_iter().map(|proposal| Action::Propose(Origin::Nobody, proposal)).collect()
+        actions.extend(proposals.into_iter().map(|it| Action::Propose(Origin::Nobody, it)));
+        actions
     }
+}
+
+/// Whether an agent should register again, which lists all its processes. An agent reports no end
+/// for a framework that it was told to forget, and older ones can drop an executor's exit. The
+/// wait doubles with each registration, because a grace period may be long.
+fn is_overdue(agent: &Agent, sessions: &Sessions, now: Timestamp) -> bool {
+    let Some(asked_at) = agent.stopping_since() else { return false };
+    let views = sessions.views();
+    let Some(session) = views.live.get(&agent.id) else { return false };
+    let known_at = session.connected_at.max(asked_at);
+    now.since(known_at) >= CONFIRMATION_TIMEOUT.max(known_at.since(asked_at))
 }
 
 /// An agent that is away keeps its trash until it is back. A volume that is unavailable stays in

@@ -68,7 +68,12 @@ pub(super) enum Way {
 pub(super) fn way(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> Way {
     let StatusUpdate { framework_id, status, latest } = update;
     let task = state.task(framework_id, &status.task_id).filter(|task| task.agent_id == *agent_id);
-    let Some(task) = task else { return Way::Nowhere(about_stranger(state, update)) };
+    let Some(task) = task else {
+        return match state.ended_by(agent_id, update) {
+            Some(_) => Way::Log,
+            None => Way::Nowhere(about_stranger(state, agent_id, update)),
+        };
+    };
     let known = task.status();
     let is_repeat = status.uuid.is_some() && known.is_some_and(|known| known.uuid == status.uuid);
     let is_same = known.is_some_and(|known| known.state == status.state);
@@ -78,19 +83,11 @@ pub(super) fn way(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> W
 
 /// A word on a task that is not on record: its end was acknowledged, or its framework is gone.
 /// The agent may forget the word, and must end what still runs.
-fn about_stranger(state: &State, update: &StatusUpdate) -> Vec<Instruction> {
-    let (framework_id, task_id) = (update.framework_id.clone(), update.status.task_id.clone());
-    if state.framework(&framework_id).is_none() {
-        return vec![Instruction::ShutDownFramework(framework_id)];
+fn about_stranger(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Instruction> {
+    if !state.awaits_ends() && state.framework(&update.framework_id).is_none() {
+        return vec![Instruction::ShutDownFramework(update.framework_id.clone())];
     }
-    let acknowledge = update.status.uuid.map(|uuid| Instruction::AcknowledgeStatus {
-        framework_id: framework_id.clone(),
-        task_id: task_id.clone(),
-        uuid,
-    });
-    let kill = Instruction::Kill { framework_id, task_id, grace: None };
-    let kill = (!update.latest.is_terminal()).then_some(kill);
-    acknowledge.into_iter().chain(kill).collect()
+    state.answer_stranger(agent_id, update).collect()
 }
 
 impl Tasks {
@@ -191,9 +188,15 @@ impl Tasks {
     pub(super) fn unheard(&self, framework_id: &FrameworkId) -> impl Iterator<Item = &TaskId> {
         self.unacknowledged.get(framework_id).into_iter().flat_map(BTreeMap::keys)
     }
-    /// A framework is no more.
-    pub(super) fn framework_removed(&mut self, framework_id: &FrameworkId) {
-        self.unacknowledged.remove(framework_id);
+    /// Forgets a removed framework. Returns the acknowledgements that it still owed: an agent
+    /// sends a task's terminal status only after the status before it is acknowledged.
+    pub(super) fn framework_removed(&mut self, id: &FrameworkId) -> Vec<(AgentId, Instruction)> {
+        let statuses = self.unacknowledged.remove(id).into_iter().flatten();
+        let owed = statuses.filter_map(|(task_id, status)| {
+            let (framework_id, uuid) = (id.clone(), status.uuid?);
+            Some((status.agent_id?, Instruction::AcknowledgeStatus { framework_id, task_id, uuid }))
+        });
+        owed.collect()
     }
 }
 

@@ -80,13 +80,14 @@ impl fmt::Display for Activation {
 
 impl Agent {
     /// Whether a drain of it has come to its end: it is there, no task is left, not even one
-    /// whose end its framework has not acknowledged, and no order is open.
+    /// that is stopping or whose end its framework has not acknowledged, and no order is open.
     #[must_use]
     pub fn is_empty_to_drain(&self) -> bool {
         let is_draining = matches!(self.activation, Activation::Draining(_));
         is_draining
             && self.presence.is_here()
             && self.tasks.is_empty()
+            && self.stopping.is_empty()
             && self.pending.values().all(|record| record.is_settled())
     }
 }

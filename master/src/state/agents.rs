@@ -26,7 +26,7 @@ use super::presence::Presence;
 use super::reconcile::{Comparison, Held, Naming, Reregistered, compare, surplus};
 use super::rejection::{RegistrationRefusal, Rejection};
 use super::safeguards::{Safeguard, VolumeName};
-use super::tasks::{Executor, TaskName, once_per_agent};
+use super::tasks::{Executor, Process, Stopping, TaskName, once_per_agent};
 use super::tenure::Tenure;
 use super::{Moment, State};
 
@@ -86,6 +86,8 @@ pub struct Agent {
     pub tasks: Trie<TaskName, Seq>,
     /// Executors other than those of commands.
     pub executors: PersistentMap<ExecutorName, Arc<Executor>>,
+    /// Processes whose end it has yet to confirm. Their resources are part of `used`.
+    pub stopping: Trie<Process, Arc<Stopping>>,
 }
 
 impl Agent {
@@ -119,6 +121,7 @@ impl Agent {
             used_by: PersistentMap::default(),
             tasks: Trie::default(),
             executors: PersistentMap::default(),
+            stopping: Trie::default(),
         }
     }
 
@@ -218,6 +221,7 @@ impl State {
         if let Some(text) = alarm {
             effects.extend(self.raise_alarm(now.index, text));
         }
+        self.note_unknown_processes(&id, registration);
         let response = Response::Registered { agent_id: id.clone(), standing };
         effects.push(Effect::CapacityChanged(id));
         (response, effects)
@@ -286,6 +290,7 @@ impl State {
         effects.extend(self.keep_settled(stamped));
         effects.extend(self.lose(now, &agent_id, &lost));
         effects.extend(self.regain_touch(now, &agent_id, registration));
+        self.note_unknown_processes(&agent_id, registration);
         let asked = surplus(self, registration).into_iter();
         effects.extend(asked.map(|asked| Effect::Instruct(agent_id.clone(), Box::new(asked))));
         effects.push(Effect::CapacityChanged(agent_id.clone()));

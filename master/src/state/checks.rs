@@ -72,18 +72,25 @@ impl Agent {
                 Operation::Destroy { volumes }
             }
             Operation::Grow { volume, addition } => {
-                self.have_no(Guard::Trashed, std::slice::from_ref(volume))?;
+                self.may_resize(volume)?;
                 Operation::Grow {
                     volume: self.stored_or(volume).into(),
                     addition: addition.clone(),
                 }
             }
             Operation::Shrink { volume, subtract } => {
-                self.have_no(Guard::Trashed, std::slice::from_ref(volume))?;
+                self.may_resize(volume)?;
                 Operation::Shrink { volume: self.stored_or(volume).into(), subtract: *subtract }
             }
             Operation::Launch(_) => operation.clone(),
         })
+    }
+
+    /// A volume with a known user is not free, which refuses its resize later.
+    fn may_resize(&self, volume: &Resource) -> Result<(), Rejection> {
+        let volumes = std::slice::from_ref(volume);
+        self.have_no(Guard::Trashed, volumes)?;
+        if self.has_unknown_processes() { self.are_unused(volumes) } else { Ok(()) }
     }
 
     /// An agent that nobody waits for is unknown to whoever asks something of it.
@@ -138,7 +145,8 @@ impl Agent {
 
     /// No task may lose its data (spec §2.2, DESTROY 6).
     pub(super) fn are_unused(&self, volumes: &[Resource]) -> Result<(), Rejection> {
-        let used = volumes.iter().filter(|volume| self.used.contains_one(volume));
+        let is_unknown = self.has_unknown_processes();
+        let used = volumes.iter().filter(|volume| is_unknown || self.used.contains_one(volume));
         let volumes: Vec<Resource> = used.cloned().collect();
         if volumes.is_empty() {
             return Ok(());
@@ -297,7 +305,7 @@ impl State {
         let Some(InUse { agent_id, wanted, tasks }) = rejection.in_use() else { return rejection };
         let Some(agent) = self.agent(agent_id) else { return rejection };
         let is_used = wanted.iter().any(|wanted| agent.used.counterpart(wanted).is_some());
-        if is_used {
+        if is_used || agent.has_unknown_processes() {
             let wanted: Resources = wanted.iter().collect();
             let is_user = |name: &&TaskName| {
                 let task = self.task(&name.framework_id, &name.task_id);
@@ -306,8 +314,16 @@ impl State {
                     !task.is_ended() && task.resources.iter().any(uses)
                 })
             };
-            let users = agent.tasks.keys().filter(is_user);
-            *tasks = users.take(limits::BLOCKING_OBJECTS_MAX).cloned().collect();
+            let stopping = agent.stopping_tasks().filter_map(|(name, resources)| {
+                let is_wanted = |resource| wanted.counterpart(resource).is_some();
+                let is_user = match resources {
+                    Some(resources) => resources.iter().any(is_wanted),
+                    None => wanted.volumes().next().is_some(),
+                };
+                is_user.then_some(name)
+            });
+            let users = agent.tasks.keys().filter(is_user).cloned().chain(stopping);
+            *tasks = users.take(limits::BLOCKING_OBJECTS_MAX).collect();
         }
         rejection
     }

@@ -5,7 +5,7 @@
 //! ```text
 //! Head (version, level, cluster, clock, counters)
 //! per agent, by id:  Agent · Confirmed (resource, count)* · Pending (record)* · Executor*
-//!     · Tenure*
+//!     · Tenure* · Stopping*
 //! Settled (number, record)*, oldest first
 //! Transaction*, by id
 //! Key*, oldest first
@@ -52,7 +52,7 @@ use super::operations::OperationRecord;
 use super::presence::Presence;
 use super::reconcile::Held;
 use super::safeguards::{Safeguard, VolumeName};
-use super::tasks::{Executor, TaskRow};
+use super::tasks::{Executor, Hold, Process, TaskRow};
 use super::tenure::purges::Purge;
 use super::transactions::TransactionRecord;
 use super::{Alarm, Announcement, Frozen, LEVEL, State};
@@ -148,6 +148,16 @@ enum Row {
     Tenure(Box<TenureRow>),
     Purge(Box<Purge>),
     MemberOperation(Box<MemberOperation>),
+    Stopping(Box<StoppingRow>),
+}
+
+/// One hold of a stopping process. A process without holds has one row without.
+#[derive(Debug, Serialize, Deserialize)]
+struct StoppingRow {
+    process: Process,
+    launch: Seq,
+    asked_at: Option<Timestamp>,
+    hold: Option<Hold>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -345,6 +355,17 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
         .chain(pending)
         .chain(executors)
         .chain(terms::rows(&agent.tenure).map(|row| Row::Tenure(Box::new(row))))
+        .chain(stopping_rows(agent))
+}
+
+fn stopping_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
+    agent.stopping.iter().flat_map(|(process, entry)| {
+        (0..entry.holds.len().max(1)).map(move |at| {
+            let (launch, asked_at) = (entry.launch, entry.asked_at);
+            let (process, hold) = (process.clone(), entry.holds.get(at).cloned());
+            Row::Stopping(Box::new(StoppingRow { process, launch, asked_at, hold }))
+        })
+    })
 }
 
 fn gone_rows(gone: &Gone) -> impl Iterator<Item = Row> + '_ {

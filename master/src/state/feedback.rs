@@ -7,14 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use resources::id::{AgentId, FrameworkId, OperationId, UpdateId};
-use resources::message::Instruction;
 use resources::operation::Operation;
 use resources::task::{ExecutorName, Launch, StatusReason, TaskState};
 
 use super::command::{Change, Effect, FeedbackState, Notice, OperationStatus, Response};
 use super::frameworks::Framework;
 use super::operations::{OperationRecord, OperationState};
-use super::tasks::TaskName;
+use super::tasks::{Process, TaskName};
 use super::{State, limits};
 
 impl OperationRecord {
@@ -165,19 +164,56 @@ impl State {
 
     /// A launch has reached its agent, or failed there or in the fold: then its tasks never ran.
     fn launch_settled(&mut self, record: &OperationRecord, launch: &Launch) -> Vec<Effect> {
-        let framework_id = &launch.framework_id;
-        if self.framework(framework_id).is_none() {
-            // It was on its way when its framework was removed.
-            let instruction = Box::new(Instruction::ShutDownFramework(framework_id.clone()));
-            return vec![Effect::Instruct(record.agent_id.clone(), instruction)];
-        }
+        let (agent_id, framework_id) = (&record.agent_id, &launch.framework_id);
+        // The launch may have been on its way when its framework was removed.
+        let shutdown = self.framework_shutdown(agent_id, framework_id);
+        let shutdown = shutdown.map(|asked| Effect::Instruct(agent_id.clone(), Box::new(asked)));
+        let mut effects = Vec::from_iter(shutdown);
         match record.state {
             // Of a gone agent the tasks have ended before its orders.
             OperationState::Pending | OperationState::Finished | OperationState::GoneByOperator => {
-                return Vec::new();
             }
-            OperationState::Failed => {}
+            OperationState::Failed if self.may_have_run(record) => {
+                effects.extend(self.stop_launched(record, launch));
+            }
+            OperationState::Failed => {
+                effects.extend(self.release_failed_launch(agent_id, record.seq, launch));
+                effects.extend(self.drop_launched(record, launch));
+            }
         }
+        effects
+    }
+
+    /// Drops the tasks of a launch whose outcome is unknown, and has their agent end them.
+    fn stop_launched(&mut self, record: &OperationRecord, launch: &Launch) -> Vec<Effect> {
+        let agent_id = &record.agent_id;
+        let mut processes = self.processes_on(agent_id, |id| *id == launch.framework_id);
+        processes.retain(|(_, entry)| entry.launch == record.seq);
+        let mut effects = self.drop_launched(record, launch);
+        let Some(agent) = self.agent(agent_id) else { return effects };
+        let is_kept = |process: &Process| match process {
+            Process::Executor(name) => agent.executors.contains_key(name),
+            Process::Task(_) => false,
+        };
+        // An executor that stays on record goes on: only the task in it is stopped.
+        let entries = processes.into_iter().filter_map(|(process, entry)| {
+            let process = match is_kept(&process) {
+                true => {
+                    let task_id = entry.holds.first()?.task_id.clone()?;
+                    Process::Task(TaskName { framework_id: launch.framework_id.clone(), task_id })
+                }
+                false => process,
+            };
+            Some((process, entry))
+        });
+        let entries = entries.collect();
+        effects.extend(self.await_ends(agent_id, entries));
+        effects
+    }
+
+    /// Drops the tasks of a failed launch, and the executor that it was to start.
+    fn drop_launched(&mut self, record: &OperationRecord, launch: &Launch) -> Vec<Effect> {
+        let framework_id = &launch.framework_id;
         let wall = record.settled_at.unwrap_or_default();
         let message = record.message.clone().unwrap_or_default();
         let mut effects = Vec::new();

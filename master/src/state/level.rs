@@ -19,5 +19,8 @@ pub const PARTICULARS: u32 = 7;
 pub const AMENDMENTS: u32 = 8;
 /// Registrations that tell a large total by its quick digest.
 pub const QUICK_DIGESTS: u32 = 9;
-/// Safety fixes to `apply` after the first release.
+/// Safety fixes to `apply` after the first release:
+///
+/// - Resources stay in use until their agent confirms the end of their user, and a registration
+///   records processes that the log does not know (`tasks/release.rs`).
 pub const HARDENING: u32 = 10;

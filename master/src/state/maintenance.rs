@@ -213,6 +213,7 @@ impl State {
         for agent_id in agents {
             let Some(agent) = self.agent(agent_id).cloned() else { continue };
             effects.extend(endings(&agent));
+            let processes = self.processes_on(agent_id, |_| true);
             for name in agent.tasks.keys() {
                 let why = "its machine is down for maintenance".to_owned();
                 let why = (StatusReason::AgentRemoved, why);
@@ -221,6 +222,8 @@ impl State {
             for name in agent.executors.keys() {
                 self.remove_executor(agent_id, name);
             }
+            // `endings` has asked them to end already.
+            self.await_ends(agent_id, processes);
             if let Some(agent) = self.agent_mut(agent_id).filter(|agent| agent.is_counted()) {
                 agent.presence = Presence::Unregistered { at: now.wall };
                 effects.push(Effect::Change(Change::AgentUnregistered(agent_id.clone())));

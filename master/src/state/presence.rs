@@ -174,7 +174,10 @@ impl State {
         let agent = self.agent_mut(agent_id).expect("looked up above");
         agent.presence = Presence::Unregistered { at: now.wall };
         let mut effects = vec![Effect::Change(Change::AgentUnregistered(agent_id.clone()))];
+        // A launch that is still pending starts when the agent is back.
+        let processes = self.processes_on(agent_id, |_| true);
         effects.extend(self.end_all_tasks(now, agent_id, &tasks::UNREGISTERED));
+        effects.extend(self.await_ends(agent_id, processes));
         effects.extend(self.operations_unreachable(agent_id));
         effects.extend(self.agent_lost(agent_id));
         effects.push(Effect::CapacityChanged(agent_id.clone()));

@@ -1,10 +1,13 @@
 //! Tasks: what is on record of each from its launch until its end is acknowledged, and what
 //! their framework hears of them. How they are kept is in `tasks/record.rs`; how they change, in
 //! `tasks/updates.rs` (what agents and frameworks say) and `tasks/lives.rs` (beginning and end).
+//! `tasks/stopping.rs` and `tasks/release.rs` keep resources in use until their user has ended.
 //! Next: `tasks/record.rs`.
 
 mod lives;
 mod record;
+mod release;
+mod stopping;
 mod updates;
 
 use std::fmt;
@@ -20,6 +23,8 @@ use resources::trie::TrieKey;
 use serde::{Deserialize, Serialize};
 
 pub use self::record::{Task, TaskKind, TaskRow};
+pub(super) use self::release::launched;
+pub use self::stopping::{Hold, Process, Stopping};
 pub(super) use self::updates::once_per_agent;
 
 /// A task of a framework: its id is the framework's own.

@@ -62,7 +62,8 @@ impl Agent {
         made_of_them
     }
 
-    /// What is on its way out, and so offered to nobody: the trash, and what purges claim.
+    /// What is offered to nobody: the trash, what purges claim, and the volumes and ports that an
+    /// unknown process may be using.
     #[must_use]
     pub fn leaving(&self) -> Resources {
         let mut leaving: Resources = self.trashed().collect();
@@ -71,6 +72,9 @@ impl Agent {
             leaving.subtract_all(claimed);
             leaving.add_all(claimed);
         }
+        let possibly_used = self.possibly_used();
+        leaving.subtract_all(&possibly_used);
+        leaving.add_all(&possibly_used);
         leaving
     }
 

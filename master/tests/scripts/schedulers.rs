@@ -234,13 +234,14 @@ fn task(id: &str, resources: &str, line: &Line<'_>) -> TaskInfo {
     }
 }
 
-/// `EXECUTOR/LIST`; a volume's role cannot have a slash here.
+/// `EXECUTOR/LIST`; a volume's role cannot have a slash here. The one named `default` has that
+/// type, and all others are custom.
 fn executor(text: &str) -> ExecutorInfo {
     let (id, resources) = text.split_once('/').unwrap();
     ExecutorInfo {
         executor_id: ExecutorId::parse(id).unwrap(),
         resources: list(resources),
-        wire: opaque(id),
+        wire: if id == "default" { vec![15 << 3, 1].into() } else { opaque(id) },
     }
 }
 

@@ -138,6 +138,7 @@ impl Books {
             | Row::Alarm(_)
             | Row::Guarded(_)
             | Row::Tenure(_)
+            | Row::Stopping(_)
             | Row::Purge(_)
             | Row::MemberOperation(_)
             | Row::End { .. } => return Ok(false),

@@ -16,13 +16,13 @@ use rmp_serde::decode::Error::InvalidMarkerRead;
 use serde::Deserialize as _;
 
 use super::books::Books;
-use super::{AgentRow, Corrupt, GoneRow, Head, Row, VERSION, terms};
+use super::{AgentRow, Corrupt, GoneRow, Head, Row, StoppingRow, VERSION, terms};
 use crate::state::agents::Agent;
 use crate::state::forgotten::Forgotten;
 use crate::state::gone::Gone;
 use crate::state::keys::KeyTable;
 use crate::state::operations::OperationRecord;
-use crate::state::tasks::Executor;
+use crate::state::tasks::{Executor, Stopping};
 use crate::state::tenure::Tenure;
 use crate::state::transactions::TransactionRecord;
 use crate::state::{LEVEL, State};
@@ -59,6 +59,7 @@ struct OpenAgent {
     pending: Trie<Seq, Arc<OperationRecord>>,
     executors: Vec<Arc<Executor>>,
     tenure: Tenure,
+    stopping: Vec<StoppingRow>,
 }
 
 impl Reader {
@@ -93,8 +94,10 @@ impl Reader {
             Row::Head(head) => self.head(*head)?,
             Row::Agent(row) => {
                 self.close()?;
-                let (confirmed, pending, executors, tenure) = Default::default();
-                self.open = Some(OpenAgent { row: *row, confirmed, pending, executors, tenure });
+                let (confirmed, pending, executors, tenure, stopping) = Default::default();
+                let row = *row;
+                self.open =
+                    Some(OpenAgent { row, confirmed, pending, executors, tenure, stopping });
             }
             Row::Confirmed { resource, count } => {
                 self.open.as_mut().ok_or(out_of_place)?.confirmed.push((*resource, count));
@@ -111,6 +114,7 @@ impl Reader {
                 let taken = self.open.as_mut().and_then(|open| terms::take(&mut open.tenure, *row));
                 taken.ok_or(out_of_place)?;
             }
+            Row::Stopping(row) => self.open.as_mut().ok_or(out_of_place)?.stopping.push(*row),
             Row::Settled { number, record } => {
                 self.close()?;
                 self.settled(number, *record).ok_or(out_of_place)?;
@@ -205,6 +209,7 @@ impl Reader {
             | Row::Pending(_)
             | Row::Executor(_)
             | Row::Tenure(_)
+            | Row::Stopping(_)
             | Row::Settled { .. }
             | Row::Transaction(_)
             | Row::Key(_)
@@ -296,7 +301,7 @@ impl Reader {
 
 impl OpenAgent {
     fn agent(self) -> Result<Agent, Corrupt> {
-        let Self { row, confirmed, pending, executors, tenure } = self;
+        let Self { row, confirmed, pending, executors, tenure, stopping } = self;
         let agent_id = row.id.clone();
         let inconsistent = |reason: String| Corrupt::Inconsistent { agent_id, reason };
         let given = (row.confirmed_seq.0.saturating_add(1)..row.next_seq.0).map(Seq);
@@ -335,12 +340,16 @@ impl OpenAgent {
             used_by: PersistentMap::default(),
             tasks: Trie::default(),
             executors: PersistentMap::default(),
+            stopping: Trie::default(),
         };
         for executor in executors {
             if agent.executors.contains_key(&executor.name()) {
                 return Err(inconsistent("an executor is there twice".to_owned()));
             }
             agent.add_executor(executor);
+        }
+        for StoppingRow { process, launch, asked_at, hold } in stopping {
+            agent.add_stopping(process, Stopping { launch, asked_at, holds: Vec::from_iter(hold) });
         }
         Ok(agent)
     }

@@ -1,10 +1,9 @@
-//! The removal of a framework: its tasks and executors end, what they used is free, what it
-//! reserved and created stays (spec §4.2), and its id never comes back. Next: `../tasks.rs`.
+//! The removal of a framework: its tasks and executors are stopped, its reservations and volumes
+//! stay (spec §4.2), and its id never comes back. Next: `../tasks.rs`.
 
 use std::sync::Arc;
 
 use resources::id::FrameworkId;
-use resources::message::Instruction;
 use resources::persistent::PersistentMap;
 use resources::task::{ExecutorName, StatusReason, TaskState};
 use resources::trie::Trie;
@@ -34,16 +33,20 @@ impl State {
 
     pub(super) fn discard_framework(&mut self, now: Moment, id: &FrameworkId) -> Vec<Effect> {
         let Some(framework) = self.frameworks.get(id).cloned() else { return Vec::new() };
-        self.frameworks.remove_mut(id);
+        let number = self.tombstones.size() as u64;
+        self.tombstones.insert_mut(id.clone(), number);
         let mut effects = Vec::new();
         for agent_id in framework.agents.keys() {
+            let processes = self.processes_on(agent_id, |owner| owner == id);
             if let Some(agent) = self.agent_mut(agent_id) {
                 agent.vacate_all_of(id);
             }
-            let instruction = Box::new(Instruction::ShutDownFramework(id.clone()));
-            effects.push(Effect::Instruct(agent_id.clone(), instruction));
+            effects.extend(self.await_ends(agent_id, processes));
+            let shutdown = self.framework_shutdown(agent_id, id);
+            effects.extend(shutdown.map(|it| Effect::Instruct(agent_id.clone(), Box::new(it))));
             effects.push(Effect::CapacityChanged(agent_id.clone()));
         }
+        self.frameworks.remove_mut(id);
         for own_id in framework.operations.keys() {
             self.orphan_operation(&framework, own_id);
         }
@@ -51,8 +54,6 @@ impl State {
         effects.extend(framework.end_tasks(now));
         framework.removed_at = Some(now.wall);
         effects.push(Effect::Change(Change::FrameworkRemoved(id.clone())));
-        let number = self.tombstones.size() as u64;
-        self.tombstones.insert_mut(id.clone(), number);
         self.completed_frameworks.insert_mut(number, Arc::new(framework));
         while self.completed_frameworks.size() > limits::COMPLETED_FRAMEWORKS_MAX {
             let Some((oldest, _)) = self.completed_frameworks.first() else { break };
@@ -91,13 +92,19 @@ impl Framework {
 }
 
 impl Agent {
-    /// Frees whatever a framework uses here.
+    /// Drops a framework's tasks and executors and frees their resources. Those of processes that
+    /// are stopping already stay in use.
     fn vacate_all_of(&mut self, id: &FrameworkId) {
         let shares = self.used_by.iter().filter(|((framework_id, _), _)| framework_id == id);
         let shares: Vec<_> = shares.map(|(key, used)| (key.clone(), used.clone())).collect();
         for (key, used) in shares {
             self.used.subtract_all(&used);
             self.used_by.remove_mut(&key);
+        }
+        for (process, entry) in &self.stopping.clone() {
+            for hold in entry.holds.iter().filter(|_| process.framework_id() == id) {
+                self.occupy((id, &hold.role), &hold.resources);
+            }
         }
         let tasks = self.tasks.keys().filter(|name| name.framework_id == *id);
         for name in tasks.cloned().collect::<Vec<_>>() {

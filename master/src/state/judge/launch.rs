@@ -15,7 +15,7 @@ use super::super::accept::{LaunchedTask, TaskRefusal};
 use super::super::agents::Agent;
 use super::super::command::{Change, Effect, Notice};
 use super::super::rejection::{Rejection, list};
-use super::super::tasks::{Executor, TaskRow, said_by_master};
+use super::super::tasks::{Executor, TaskRow, launched, said_by_master};
 use super::Judge;
 
 impl Judge<'_> {
@@ -105,8 +105,8 @@ impl Judge<'_> {
             self.refuse_tasks(&launch.tasks, launch.executor.as_ref(), &refusal);
             return Ok(());
         }
-        if let Err(overloaded) = self.agent.has_room() {
-            let (executor, message) = (launch.executor.as_ref(), overloaded.to_string());
+        if let Some(message) = self.obstacle(&launch) {
+            let executor = launch.executor.as_ref();
             let state = self.framework.lost_as(TaskState::Dropped);
             for task in &launch.tasks {
                 let why = (StatusReason::InvalidOffers, message.clone());
@@ -122,6 +122,19 @@ impl Judge<'_> {
         let record = self.order(&name, None, operation)?;
         self.start(launch, record.seq);
         Ok(())
+    }
+
+    /// Why the agent cannot take a valid launch now.
+    fn obstacle(&self, launch: &Launch) -> Option<String> {
+        if let Err(overloaded) = self.agent.has_room() {
+            return Some(overloaded.to_string());
+        }
+        if self.agent.stopping.is_empty() {
+            return None;
+        }
+        // The agent's reports of two processes with one name could not be told apart.
+        let process = launched(launch).find(|process| self.agent.is_stopping(process))?;
+        Some(format!("{process} is still stopping on this agent; launch again when it has ended"))
     }
 
     /// Whether the tasks can be launched on what is left of the offers.

@@ -69,8 +69,7 @@ impl State {
             let found = found.unwrap_or(TaskState::Staging);
             if found.is_terminal() {
                 // Its agent says how, and is to hear that the framework knows.
-                let changed = self.change_task(&name, |task| task.state = found);
-                effects.extend(changed.unwrap_or_default());
+                effects.extend(self.report_task(&name, |task| task.state = found));
                 continue;
             }
             let why = (StatusReason::AgentReregistered, "its agent is back".to_owned());

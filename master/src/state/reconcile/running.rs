@@ -2,30 +2,37 @@
 
 use std::collections::BTreeSet;
 
-use resources::id::{AgentId, FrameworkId, TaskId};
+use resources::id::{AgentId, FrameworkId, Seq, TaskId};
 use resources::message::{Instruction, Registration};
 use resources::task::{ExecutorName, StatusReason, TaskState};
 
 use super::super::agents::Agent;
 use super::super::command::Effect;
-use super::super::tasks::TaskName;
+use super::super::tasks::{Process, Stopping, TaskName};
 use super::super::{Moment, State};
 
-/// Tasks and executors that an agent was given, and that it knows nothing of.
+/// How the processes that an agent reports differ from the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::state) struct Lost {
     tasks: Vec<TaskName>,
     executors: Vec<ExecutorName>,
+    /// Stopping processes that have ended.
+    stopped: Vec<Process>,
+    /// Whether it runs a process that the log does not know.
+    has_unknown: bool,
 }
 
 impl Lost {
     pub(super) fn is_empty(&self) -> bool {
-        self.tasks.is_empty() && self.executors.is_empty()
+        self.tasks.is_empty()
+            && self.executors.is_empty()
+            && self.stopped.is_empty()
+            && !self.has_unknown
     }
 
     /// Whatever was launched by an order that the agent has carried out, or once had, and that
     /// it does not report.
-    pub(super) fn of(known: &Agent, registration: &Registration) -> Self {
+    pub(super) fn of(state: &State, known: &Agent, registration: &Registration) -> Self {
         let carried_out = known.confirmed_seq.max(registration.applied_seq);
         let reported: BTreeSet<(&FrameworkId, &TaskId)> =
             registration.tasks.iter().map(|task| (&task.framework_id, &task.task_id)).collect();
@@ -37,17 +44,46 @@ impl Lost {
             .executors
             .iter()
             .filter(|(name, executor)| executor.launch <= carried_out && !running.contains(name));
+        let live: BTreeSet<TaskName> = live_tasks(registration).collect();
+        let stopped = known.stopping.iter().filter(|(process, entry)| {
+            let is_running = match process {
+                Process::Task(name) => live.contains(name),
+                Process::Executor(name) => running.contains(name),
+            };
+            entry.launch <= carried_out && !is_running
+        });
         Self {
+            stopped: stopped.map(|(process, _)| process.clone()).collect(),
+            has_unknown: state.awaits_ends() && !unknown_processes(known, registration).is_empty(),
             tasks: tasks.map(|(name, _)| name.clone()).collect(),
             executors: executors.map(|(name, _)| name.clone()).collect(),
         }
     }
 }
 
-/// What an agent runs and should not: it is to end that. Nothing of it is in the log, so that
-/// nothing has to be written; beside it stands what [`State::instructions`] says.
+fn live_tasks(registration: &Registration) -> impl Iterator<Item = TaskName> {
+    let live = registration.tasks.iter().filter(|task| !task.state.is_terminal());
+    live.map(|it| TaskName { framework_id: it.framework_id.clone(), task_id: it.task_id.clone() })
+}
+
+/// The processes of a registration that are neither on record nor known to be stopping.
+fn unknown_processes(agent: &Agent, registration: &Registration) -> Vec<Process> {
+    let tasks = live_tasks(registration).filter(|name| !agent.tasks.contains_key(name));
+    let stopping: BTreeSet<TaskName> = agent.stopping_tasks().map(|(name, _)| name).collect();
+    let tasks = tasks.filter(|name| !stopping.contains(name)).map(Process::Task);
+    let executors = registration.executors.iter().filter(|it| !agent.executors.contains_key(it));
+    let executors = executors.cloned().map(Process::Executor);
+    tasks.chain(executors.filter(|process| !agent.stopping.contains_key(process))).collect()
+}
+
+/// What an agent runs and should not, below `level::HARDENING`: it is asked to end that, and
+/// nothing is written. From that level on such processes are recorded as stopping, and
+/// [`State::instructions`] asks for their end.
 #[must_use]
 pub fn surplus(state: &State, registration: &Registration) -> Vec<Instruction> {
+    if state.awaits_ends() {
+        return Vec::new();
+    }
     let is_known = |framework_id: &FrameworkId, task_id: &TaskId| {
         let task = state.task(framework_id, task_id);
         let agent = task.and_then(|task| state.agent(&task.agent_id));
@@ -108,6 +144,23 @@ impl State {
         for name in &lost.executors {
             self.remove_executor(agent_id, name);
         }
+        for process in &lost.stopped {
+            effects.extend(self.confirm_end(agent_id, process));
+        }
         effects
+    }
+
+    /// Records the processes of a registration that the log does not know, for example those
+    /// launched after the backup that the masters were restored from. The leader asks for their
+    /// end when the session goes live.
+    pub(in crate::state) fn note_unknown_processes(
+        &mut self,
+        agent_id: &AgentId,
+        registration: &Registration,
+    ) {
+        let Some(agent) = self.agent(agent_id).filter(|_| self.awaits_ends()) else { return };
+        let entry = Stopping { launch: Seq(0), asked_at: Some(self.clock), holds: Vec::new() };
+        let unknown = unknown_processes(agent, registration).into_iter();
+        self.await_ends(agent_id, unknown.map(|process| (process, entry.clone())).collect());
     }
 }

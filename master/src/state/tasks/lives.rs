@@ -80,6 +80,9 @@ impl State {
             if let Some(agent) = self.agent_mut(&task.agent_id) {
                 agent.vacate((&task.framework_id, &task.role), &task.resources);
             }
+            if task.executor_id.is_some() {
+                effects.extend(self.stop_idle_executor(&task.agent_id, &task.executor_name()));
+            }
             effects.push(Effect::CapacityChanged(task.agent_id.clone()));
         }
         Some(effects)

@@ -14,7 +14,7 @@ use super::super::agents::Agent;
 use super::super::command::{Effect, Notice, Response};
 use super::super::frameworks::Framework;
 use super::super::rejection::Rejection;
-use super::{KillRequest, TaskName};
+use super::{KillRequest, Process, TaskName};
 
 impl State {
     pub(in crate::state) fn update_tasks(
@@ -39,6 +39,7 @@ impl State {
                 effects.push(Effect::Tell(framework_id, Box::new(notice)));
                 effects.push(Effect::CapacityChanged(agent_id.clone()));
             }
+            effects.extend(self.confirm_end(agent_id, &Process::Executor(exit.executor.clone())));
         }
         Ok((Response::Done, once_per_agent(effects)))
     }
@@ -54,14 +55,13 @@ impl State {
         let name = TaskName { framework_id: framework_id.clone(), task_id: task_id.clone() };
         let mut status = update.status.clone();
         status.agent_id.get_or_insert_with(|| agent_id.clone());
-        let changed = self.change_task(&name, |task| {
+        let mut effects = self.report_task(&name, |task| {
             // Nothing follows the end: words that were on their way before it change no state.
             if !task.is_ended() || update.latest.is_terminal() {
                 task.state = update.latest;
             }
             task.tell(&status);
         });
-        let mut effects = changed.unwrap_or_default();
         // Without a name it will not be acknowledged.
         if status.uuid.is_none() && status.state.is_terminal() {
             self.forget_task(&name);
@@ -72,23 +72,46 @@ impl State {
 
     /// A word on a task that is not on record: its agent may forget the word, and must end the
     /// task if it still runs.
-    fn update_stranger(&self, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Effect> {
+    fn update_stranger(&mut self, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Effect> {
+        let instructions = self.answer_stranger(agent_id, update);
+        let mut effects: Vec<Effect> =
+            instructions.map(|asked| Effect::Instruct(agent_id.clone(), Box::new(asked))).collect();
+        if let Some(process) = self.ended_by(agent_id, update) {
+            effects.extend(self.confirm_end(agent_id, &process));
+        }
+        effects
+    }
+
+    /// The stopping task whose end this update confirms, if any.
+    #[must_use]
+    pub fn ended_by(&self, agent_id: &AgentId, update: &StatusUpdate) -> Option<Process> {
+        let (framework_id, task_id) = (update.framework_id.clone(), update.status.task_id.clone());
+        let process = Process::Task(TaskName { framework_id, task_id });
+        let is_awaited = self.agent(agent_id)?.stopping.contains_key(&process);
+        (is_awaited && update.latest.is_terminal()).then_some(process)
+    }
+
+    /// The instructions that answer an update of a task that is not on record.
+    pub fn answer_stranger(
+        &self,
+        agent_id: &AgentId,
+        update: &StatusUpdate,
+    ) -> impl Iterator<Item = Instruction> + use<> {
         let (framework_id, task_id) = (&update.framework_id, &update.status.task_id);
         let acknowledge = update.status.uuid.map(|uuid| Instruction::AcknowledgeStatus {
             framework_id: framework_id.clone(),
             task_id: task_id.clone(),
             uuid,
         });
-        let end = if self.removed_framework(framework_id) {
-            Some(Instruction::ShutDownFramework(framework_id.clone()))
+        let end = if let Some(shutdown) = self.framework_shutdown(agent_id, framework_id) {
+            Some(shutdown)
         } else if update.latest.is_terminal() {
             None
         } else {
             let (framework_id, task_id) = (framework_id.clone(), task_id.clone());
             Some(Instruction::Kill { framework_id, task_id, grace: None })
         };
-        let instructions = acknowledge.into_iter().chain(end);
-        instructions.map(|asked| Effect::Instruct(agent_id.clone(), Box::new(asked))).collect()
+        acknowledge.into_iter().chain(end)
     }
 
     /// The framework has a status of a task. When it is the last there is, the task is forgotten.
@@ -166,11 +189,8 @@ impl State {
             Some(Instruction::Kill { framework_id, task_id, grace })
         });
         let orphaned = agent.pending.values().filter_map(|record| match &record.operation {
-            Operation::Launch(launch) if self.framework(&launch.framework_id).is_none() => {
-                Some(Instruction::ShutDownFramework(launch.framework_id.clone()))
-            }
-            Operation::Launch(_)
-            | Operation::Reserve { .. }
+            Operation::Launch(launch) => self.framework_shutdown(&agent.id, &launch.framework_id),
+            Operation::Reserve { .. }
             | Operation::Unreserve { .. }
             | Operation::Create { .. }
             | Operation::Destroy { .. }
@@ -179,6 +199,8 @@ impl State {
         });
         let mut asked: Vec<Instruction> = tasks.collect();
         asked.extend(self.forgotten_launches(agent));
+        let stopping = agent.stopping.iter().filter(|(_, entry)| entry.asked_at.is_some());
+        asked.extend(stopping.map(|(process, _)| process.stop()));
         for one in orphaned {
             if !asked.contains(&one) {
                 asked.push(one);
