@@ -163,7 +163,8 @@ fn real(path: &Path) -> PathBuf {
     }
 }
 
-fn mount_points() -> Result<BTreeSet<PathBuf>, RunError> {
+/// Where file systems are mounted.
+pub(crate) fn mount_points() -> Result<BTreeSet<PathBuf>, RunError> {
     let path = Path::new("/proc/self/mountinfo");
     let text = fs::read(path).map_err(|source: io::Error| RunError::io(path, source))?;
     Ok(parse_mount_points(&text))
