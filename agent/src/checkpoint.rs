@@ -11,7 +11,7 @@
 //! | `resources` | resource without amount, mount and creator | (resource, shares) |
 //! | `intents` | seq | order begun but not settled |
 //! | `settled` | seq | outcome not acknowledged, with its operation |
-//! | `volumes` | role, volume id | order that made it, device, inode |
+//! | `volumes` | role, volume id | order that made it; device, inode and birth of its directory |
 //! | `frameworks` | framework id | its info, what counts of it, whether it is gone |
 //! | `executors` | framework id, executor id | its info, its run |
 //! | `heard` | framework id, executor id | number of the last word of its supervisor |
@@ -24,15 +24,18 @@
 //! read, and the next start writes version 3.
 //!
 //! Beside it, `meta/checkpoint_id` holds the same id as text: it tells a lost file from a fresh
-//! work directory.
+//! work directory. Both files are readable by the agent's user only: tasks carry secrets.
 
 mod error;
+pub(crate) mod headroom;
 mod load;
 mod overlay;
+mod preallocated;
 mod row;
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::ErrorKind;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// A file of the checkpoint, where it is none of the system's.
@@ -48,6 +51,7 @@ use resources::message::AgentInfo;
 pub(crate) use self::error::{OpenError, StorageFailure};
 use self::load::LoadError;
 use self::overlay::Overlay;
+use self::preallocated::Preallocated;
 use self::row::{encode, write};
 use crate::core::event::{Memory, Write};
 use crate::failpoint;
@@ -56,6 +60,8 @@ use crate::failpoint;
 const FORMAT_VERSION: u64 = 3;
 /// Page cache of the store: its file is small.
 const CACHE_BYTES: usize = 4 << 20;
+/// Permissions of the files.
+const PRIVATE: u32 = 0o600;
 
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 const RESOURCES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("resources");
@@ -165,13 +171,21 @@ impl Checkpoint {
         if is_absent(&path)? {
             create(work_dir, &path, checkpoint_id)?;
         }
-        let database = open_database(&path)?;
+        let database = open_database(work_dir, &path)?;
         let name = work_dir.join(NAME);
         if is_absent(&name)? {
-            fs::write(&name, format!("{checkpoint_id}\n")).map_err(|source| io(&name, source))?;
+            // Renamed into place: an empty file would make the checkpoint look like another's.
+            let draft = name.with_extension("new");
+            fs::write(&draft, format!("{checkpoint_id}\n")).map_err(|source| io(&draft, source))?;
+            sync(&draft)?;
+            fs::rename(&draft, &name).map_err(|source| io(&name, source))?;
             failpoint::pass("the id stands beside the checkpoint");
-            sync(&name)?;
             sync(&work_dir.join("meta"))?;
+        }
+        // Earlier agents left both readable by everybody.
+        for file in [&path, &name] {
+            let closed = fs::set_permissions(file, Permissions::from_mode(PRIVATE));
+            closed.map_err(|source| io(file, source))?;
         }
         Ok(Self { database })
     }
@@ -252,8 +266,8 @@ const NAME: &str = "meta/checkpoint_id";
 
 fn named_id(work_dir: &Path) -> Result<Option<String>, OpenError> {
     let path = work_dir.join(NAME);
-    match fs::read_to_string(&path) {
-        Ok(name) => Ok(Some(name.trim().to_owned())),
+    match fs::read(&path) {
+        Ok(name) => Ok(Some(String::from_utf8_lossy(&name).trim().to_owned())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(source) => Err(io(&path, source)),
     }
@@ -280,6 +294,8 @@ fn create(work_dir: &Path, path: &Path, checkpoint_id: &CheckpointId) -> Result<
         Err(source) if source.kind() == ErrorKind::NotFound => {}
         Err(source) => return Err(io(&draft, source)),
     }
+    let file = File::options().write(true).create_new(true).mode(PRIVATE).open(&draft);
+    file.map_err(|source| io(&draft, source))?;
     let database = Database::create(&draft).map_err(|error| opening(&draft, error))?;
     fill(&database, checkpoint_id)
         .map_err(|failure| io(&draft, std::io::Error::other(failure.to_string())))?;
@@ -325,7 +341,10 @@ fn is_absent(path: &Path) -> Result<bool, OpenError> {
 /// Opens the file itself. A pipe or device in its place would be waited for without end.
 fn open_file(path: &Path) -> Result<File, OpenError> {
     let corrupt = |what: &str| OpenError::Corrupt { path: text(path), what: what.to_owned() };
-    let found = fs::metadata(path).map_err(|source| io(path, source))?;
+    let found = fs::metadata(path).map_err(|source| match source.kind() {
+        ErrorKind::NotFound => corrupt("a symbolic link to a file that does not exist"),
+        _ => io(path, source),
+    })?;
     if !found.is_file() {
         return Err(corrupt("not a regular file"));
     }
@@ -336,11 +355,11 @@ fn open_file(path: &Path) -> Result<File, OpenError> {
     file.map_err(|source| io(path, source))
 }
 
-fn open_database(path: &Path) -> Result<Database, OpenError> {
-    open_file(path)?;
+fn open_database(work_dir: &Path, path: &Path) -> Result<Database, OpenError> {
+    let file = Preallocated::new(open_file(path)?, work_dir).map_err(|source| io(path, source))?;
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES);
-    builder.open(path).map_err(|error| opening(path, error))
+    builder.create_with_backend(file).map_err(|error| opening(path, error))
 }
 
 fn opening(path: &Path, error: DatabaseError) -> OpenError {

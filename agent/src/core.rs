@@ -55,6 +55,8 @@ pub(crate) struct Core {
     forget_upto: Option<Seq>,
     volumes: BTreeMap<VolumeKey, VolumeRecord>,
     unavailable: BTreeMap<VolumeKey, Unavailable>,
+    /// New tasks and volumes are refused meanwhile.
+    is_disk_full: bool,
     intents: Vec<Order>,
     queue: VecDeque<Order>,
     hand: Option<Hand>,
@@ -102,6 +104,7 @@ impl Core {
             forget_upto: None,
             volumes: memory.volumes,
             unavailable,
+            is_disk_full: false,
             intents: memory.intents,
             queue: VecDeque::new(),
             hand: None,
@@ -138,6 +141,7 @@ impl Core {
             Event::VolumesMade(seq, markers) => self.made(seq, markers, &mut actions),
             Event::VolumesRemoved(seq) => self.removed(seq, &mut actions),
             Event::Looked(looks) => self.looked(looks, &mut actions),
+            Event::DiskFull(is_full) => self.is_disk_full = is_full,
             Event::Leave => self.parting.is_pressed = true,
             Event::Tasks(events) => events.into_iter().for_each(|event| self.tasks.step(event)),
         }

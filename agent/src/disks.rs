@@ -14,10 +14,10 @@ use tracing::warn;
 use resources::resource::{DiskSource, DiskSourceKind, Resource};
 
 use crate::RunError;
-use crate::volumes::TRASH;
+use crate::volumes::{LEFTOVERS, TRASH};
 
 /// Folders below a root that belong to the agent.
-const OWN: [&str; 2] = ["volumes", TRASH];
+const OWN: [&str; 3] = ["volumes", TRASH, LEFTOVERS];
 
 /// Why disks cannot be used together.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

@@ -28,6 +28,7 @@ pub(crate) use self::handle::{
     Events, ExecutorRefusal, Handle, Signal, State, Stream, StreamId, Subscription,
 };
 pub(crate) use self::view::{ExecutorView, TaskView, View};
+use crate::checkpoint::headroom::Headroom;
 use crate::core::event::{Event, VolumeStep};
 use crate::metrics::Counters;
 use crate::recovery::Recovered;
@@ -68,14 +69,17 @@ impl Driver {
             let volumes = volumes.clone();
             spawn("agent-volumes", move || change_volumes(&volumes, &steps_rx, &inputs))?
         };
-        let sweeper = spawn("agent-trash", move || {
-            while let Ok(upto) = trash_rx.recv() {
-                volumes.empty_trash(upto);
-            }
-        })?;
+        let sweeper = {
+            let volumes = volumes.clone();
+            spawn("agent-trash", move || {
+                trash_rx.iter().for_each(|upto| volumes.empty_trash(upto))
+            })?
+        };
         let mut desk = Desk {
             core,
             checkpoint,
+            headroom: Headroom::new(&site.work_dir),
+            volumes,
             stream: None,
             is_registered: false,
             counters: Counters::default(),

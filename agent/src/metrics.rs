@@ -220,6 +220,12 @@ fn volumes(view: &View) -> Vec<Sample> {
         gauge("agent_volumes_over_size", "Volumes that hold more than their size.", {
             number(view.disk.values().filter(|used| used.is_over()).count() as u64)
         }),
+        gauge("agent_volume_leftovers", "Directories of earlier volumes that were moved aside.", {
+            number(view.leftovers as u64)
+        }),
+        gauge("agent_disk_full", "Whether the work directory's disk is full.", {
+            flag(view.is_disk_full)
+        }),
     ]
 }
 

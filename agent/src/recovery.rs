@@ -102,6 +102,8 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let volumes =
         Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root));
     forget_old_intents(|volume, seq| volumes.is_made_since(volume, seq), &mut memory, &checkpoint)?;
+    refresh_records(&volumes, &total, &mut memory, &checkpoint)?;
+    volumes.count_leftovers();
     let look = |volume: &Resource, record: &VolumeRecord| volumes.look(volume, record);
     let unavailable = find_unavailable(look, &memory, &total, progress);
     info!(
@@ -132,6 +134,34 @@ pub(crate) fn forget_old_intents(
     memory.intents.clear();
     let forgotten = checkpoint.commit(&[Write::Intents(Vec::new())]);
     forgotten.map_err(|failure| RunError::Storage(failure.to_string()))
+}
+
+/// Brings stamps and records up to date with the directories, after a reboot, a restore or an
+/// upgrade. The stamps go first: they identify a directory whatever its record says of it.
+fn refresh_records(
+    volumes: &Volumes,
+    total: &Resources,
+    memory: &mut Memory,
+    checkpoint: &Checkpoint,
+) -> Result<(), RunError> {
+    let tasks = memory.tasks.tasks.values().flat_map(|(row, _)| &row.info.resources);
+    let executors = memory.tasks.executors.values().filter_map(|(row, _)| row.info.as_ref());
+    let used = tasks.chain(executors.flat_map(|info| &info.resources));
+    let used: BTreeSet<VolumeKey> = used.filter_map(VolumeKey::of).collect();
+    let mut writes = Vec::new();
+    for (key, record) in &mut memory.volumes {
+        let volume = total.find_volume(&key.role, &key.id);
+        let marker = volume.and_then(|volume| volumes.refresh(volume, record, used.contains(key)));
+        if let Some(marker) = marker.filter(|marker| *marker != record.marker) {
+            record.marker = marker;
+            writes.push(Write::Volume(key.clone(), *record));
+        }
+    }
+    if writes.is_empty() {
+        return Ok(());
+    }
+    info!(volumes = writes.len(), "recorded the current device and inode of volumes");
+    checkpoint.commit(&writes).map_err(|failure| RunError::Storage(failure.to_string()))
 }
 
 /// The volumes whose files an operation gets at.

@@ -1,7 +1,7 @@
 //! Runs the golden scripts of `agent/testscripts` against the core. A block is prose (`#`),
 //! commands, `---`, and the whole visible output. `HOLDFAST_RERECORD=1` writes the output anew.
 //!
-//! Commands: `start RESOURCES`, `restart`, `open`, `close`, `leave`,
+//! Commands: `start RESOURCES`, `restart`, `open`, `close`, `leave`, `disk full|free`,
 //! `volumes made|failed|removed …`, `total`, and `CLUSTER/INCARNATION/TERM MESSAGE` for what a
 //! master says. Orders are `SEQ[=ID] reserve|unreserve ROLE RESOURCES`, `SEQ[=ID] create|destroy
 //! ROLE ID MB` and `SEQ[=ID] launch …`, with `|` between them; the words about tasks are in
@@ -125,6 +125,7 @@ impl Player {
             "open" => self.step(Event::Opened),
             "close" => self.step(Event::Closed),
             "leave" => self.step(Event::Leave),
+            "disk" => self.step(Event::DiskFull(rest == "full")),
             "volumes" => self.volumes(rest),
             "total" => format!("{}\n", self.core.total()),
             "tick" => {
@@ -178,7 +179,7 @@ impl Player {
             "made" => {
                 let marker = |text: &str| {
                     let (device, inode) = text.split_once(':').unwrap();
-                    Marker { device: device.parse().unwrap(), inode: inode.parse().unwrap() }
+                    Marker::new(device.parse().unwrap(), inode.parse().unwrap())
                 };
                 Event::VolumesMade(self.waiting, Ok(rest.split(' ').map(marker).collect()))
             }

@@ -1,25 +1,27 @@
 //! Volume directories on ROOT, PATH and MOUNT disks (spec §7.6). Every change is durable when
 //! its function returns, and every function may run again after a crash at any point. Knows
-//! directories, not orders or sessions. Next: `volumes/trash.rs`.
+//! directories, not orders or sessions.
 //!
 //! The disk's own root is trusted, as the operator named it; below it no symbolic link is ever
-//! followed and no other file system entered. A DESTROY moves a directory to
-//! `<root>/.trash/<checkpoint id>/<seq>-<n>`, and only when the directory is the very one that
-//! the checkpoint says was made: same device, same inode. Agents that share the root of a PATH
-//! disk empty only the trash of their own name. What a later order has made in a volume's place,
-//! which an old copy of the checkpoint does not know, is not that volume (`volumes/stamp.rs`).
+//! followed and no other file system entered (`directory.rs`, `removal.rs`). A CREATE makes an
+//! empty directory and stamps it (`create.rs`). A DESTROY moves a directory to
+//! `<root>/.trash/<checkpoint id>/<seq>-<n>` (`trash.rs`), and only when its stamp or its inode
+//! shows it to be the one on record (`stamp.rs`). Agents that share the root of a PATH disk empty
+//! only the trash of their own name.
 
+mod create;
 pub(crate) mod directory;
+mod removal;
 pub(crate) mod stamp;
 mod trash;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
-use rustix::fs::AtFlags;
 use rustix::io::Errno;
 use thiserror::Error;
 use tracing::{error, info, warn};
@@ -28,17 +30,17 @@ use resources::id::{CheckpointId, Seq};
 use resources::resource::{DiskSourceKind, Resource};
 use resources::volume_path::volume_path;
 
-use self::directory::{
-    Missing, empty, holds_entries, make_below, marker_of, open_below, open_parent, open_path,
-    open_root,
-};
-use self::stamp::{Maker, Stamp};
-use crate::core::event::{Attempt, Marker, VolumeRecord};
+use self::directory::{close_to_others, is_unmounted, marker_of, open_path, open_root};
+use self::removal::empty;
+use self::stamp::{Found, Stamp, Verdict};
+use crate::core::event::{Marker, VolumeKey, VolumeRecord};
 use crate::disks::root_of;
 use crate::failpoint;
 
 /// Folder at the root of a disk for directories that wait to be removed.
 pub(crate) const TRASH: &str = ".trash";
+/// Folder at the root of a disk for the data of earlier volumes that a CREATE found.
+pub(crate) const LEFTOVERS: &str = ".leftovers";
 
 /// The disk failed, or a directory cannot be removed. The process aborts and tries again at its
 /// next start.
@@ -58,6 +60,8 @@ pub(crate) struct Volumes {
     owner: CheckpointId,
     /// Roots of the disks, with what stands there.
     roots: BTreeMap<PathBuf, Root>,
+    /// Entries of all folders of leftovers; shared among clones.
+    leftovers: Arc<AtomicUsize>,
 }
 
 /// The root of a disk.
@@ -117,40 +121,12 @@ impl Volumes {
                 Some((DiskSourceKind::Block | DiskSourceKind::Raw, _)) | None => {}
             }
         }
-        Self { work_dir: work_dir.to_owned(), owner: owner.clone(), roots }
-    }
-
-    /// Makes the directories of all `volumes`, or of none. An empty directory may be there
-    /// already; one with content is another's data, which is neither handed over nor removed.
-    /// What lies on a mount stays, as in Mesos. The error is the reason for the user.
-    pub(crate) fn create(
-        &self,
-        seq: Seq,
-        volumes: &[Resource],
-        attempt: Attempt,
-    ) -> Result<Vec<Marker>, String> {
-        let stamp = Stamp { owner: &self.owner, seq, attempt };
-        let mut markers = Vec::new();
-        let mut made = Vec::new();
-        for volume in volumes {
-            let marker = match self.place(volume)? {
-                Place::Mount(root) => self.mark_mount(&root, stamp),
-                Place::Directory { root, below } => make(&root, &below, stamp, &mut made),
-            };
-            match marker {
-                Ok(marker) => markers.push(marker),
-                Err(reason) => {
-                    for (parent, name) in made.iter().rev() {
-                        // Only an empty directory goes, and only one made just now.
-                        if let Err(errno) = rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR) {
-                            warn!(?name, %errno, "a directory of a failed CREATE stays behind");
-                        }
-                    }
-                    return Err(reason);
-                }
-            }
+        Self {
+            work_dir: work_dir.to_owned(),
+            owner: owner.clone(),
+            roots,
+            leftovers: Arc::default(),
         }
-        Ok(markers)
     }
 
     /// Where a volume's files are.
@@ -159,13 +135,12 @@ impl Volumes {
     }
 
     /// Whether a volume was made in the place of this one by an order after `seq`, or by another
-    /// agent. Never on a file system that keeps no extended attributes.
+    /// agent. Never on a MOUNT disk that keeps no extended attributes.
     pub(crate) fn is_made_since(&self, volume: &Resource, seq: Seq) -> bool {
-        self.maker(volume).is_some_and(|maker| maker == Maker::Stranger || maker.is_after(seq))
-    }
-
-    fn maker(&self, volume: &Resource) -> Option<Maker> {
-        stamp::maker(&self.place(volume).ok()?.open().ok()?, &self.owner)
+        let Ok(place) = self.place(volume) else { return false };
+        let found = place.open().and_then(|directory| Found::read(&place, &directory));
+        let is_since = |stamp: &Stamp| stamp.owner != self.owner || stamp.seq > seq;
+        found.is_ok_and(|found| found.original().is_some_and(is_since))
     }
 
     /// Takes the directories of a DESTROY out of the way.
@@ -175,17 +150,27 @@ impl Volumes {
         volumes: &[(Resource, Option<VolumeRecord>)],
     ) -> Result<(), VolumeFailure> {
         for (n, (volume, record)) in volumes.iter().enumerate() {
-            if record.is_some_and(|record| is_replaced(&record, self.maker(volume))) {
+            let place = match self.place(volume) {
+                Ok(place) => place,
+                Err(reason) => {
+                    warn!(%volume, reason, "destroyed volume has no directory");
+                    continue;
+                }
+            };
+            let verdict = |directory: &OwnedFd| match record {
+                Some(record) => Ok(self.identify(volume, record, &place, directory)?.1),
+                None => Ok(Verdict::Different),
+            };
+            if place.open().and_then(|directory| verdict(&directory)) == Ok(Verdict::Later) {
                 info!(%volume, "left alone: a later order has made a volume in its place");
                 continue;
             }
-            let marker = record.map(|record| record.marker);
-            match self.place(volume) {
-                Ok(Place::Mount(root)) => clear_mount(&root, marker)?,
-                Ok(Place::Directory { root, below }) => {
-                    self.discard(&root, &below, &format!("{seq}-{n}"), marker)?;
+            let is_it = |directory: &OwnedFd| verdict(directory).map(|it| it == Verdict::Same);
+            match &place {
+                Place::Mount(root) => clear_mount(root, is_it)?,
+                Place::Directory { root, below } => {
+                    self.discard((root, below), &format!("{seq}-{n}"), is_it)?;
                 }
-                Err(reason) => warn!(%volume, reason, "destroyed volume has no directory"),
             }
         }
         Ok(())
@@ -195,18 +180,18 @@ impl Volumes {
     /// wrong.
     pub(crate) fn look(&self, volume: &Resource, record: &VolumeRecord) -> Result<(), String> {
         let place = self.place(volume)?;
-        let found = place
-            .open()
-            .and_then(|there| Ok((marker_of(&there)?, stamp::maker(&there, &self.owner))));
+        let found = place.open().and_then(|there| self.identify(volume, record, &place, &there));
         let wrong = match found {
-            Ok((marker, maker)) if marker == record.marker => match is_replaced(record, maker) {
-                true => "a later volume was made there".to_owned(),
-                false => return Ok(()),
-            },
-            Ok((marker, _)) if marker.device != record.marker.device => {
+            Ok((_, Verdict::Same)) => return Ok(()),
+            Ok((_, Verdict::Later)) => "a later volume was made there".to_owned(),
+            Ok((_, Verdict::Foreign)) => "another agent has made a volume there".to_owned(),
+            Ok((found, Verdict::Different))
+                if matches!(place, Place::Mount(_))
+                    || found.marker.device != record.marker.device =>
+            {
                 "another file system is mounted there, or none".to_owned()
             }
-            Ok(_) => "another directory than the one made".to_owned(),
+            Ok((_, Verdict::Different)) => "another directory than the one made".to_owned(),
             Err(Errno::NOENT) => "missing".to_owned(),
             Err(Errno::LOOP) => "replaced by a symbolic link".to_owned(),
             Err(Errno::NOTDIR) => "replaced by something that is no directory".to_owned(),
@@ -214,6 +199,55 @@ impl Volumes {
             Err(errno) => io::Error::from(errno).to_string(),
         };
         Err(format!("{}: {wrong}", place.path().display()))
+    }
+
+    /// If the volume is in its place, renews its stamps where they are outdated and gives the
+    /// marker that its directory has now. One that an earlier agent left open to other users is
+    /// closed, unless a task uses it.
+    pub(crate) fn refresh(
+        &self,
+        volume: &Resource,
+        record: &VolumeRecord,
+        is_used: bool,
+    ) -> Option<Marker> {
+        let place = self.place(volume).ok()?;
+        let directory = place.open().ok()?;
+        let (found, Verdict::Same) = self.identify(volume, record, &place, &directory).ok()? else {
+            return None;
+        };
+        let stamp = self.stamp(&name_of(volume), record.create_seq, found.marker);
+        if !found.is_current(&place, &stamp) {
+            if !is_used && found.stamps().all(|stamp| stamp.volume.is_none()) {
+                close_to_others(&directory);
+            }
+            stamp.put_on(&place, &directory);
+            rustix::fs::fsync(&directory).ok()?;
+        }
+        Some(found.marker)
+    }
+
+    fn identify(
+        &self,
+        volume: &Resource,
+        record: &VolumeRecord,
+        place: &Place,
+        directory: &OwnedFd,
+    ) -> rustix::io::Result<(Found, Verdict)> {
+        let found = Found::read(place, directory)?;
+        // A backup that was restored onto the bare mount point is not on the volume's disk.
+        let is_beneath = matches!(place, Place::Mount(_))
+            && !found.marker.is_same(record.marker)
+            && is_unmounted(directory);
+        let verdict = match is_beneath {
+            true => Verdict::Different,
+            false => found.verdict(&self.owner, &name_of(volume), record),
+        };
+        Ok((found, verdict))
+    }
+
+    fn stamp(&self, volume: &str, seq: Seq, directory: Marker) -> Stamp {
+        let (owner, volume) = (self.owner.clone(), Some(volume.to_owned()));
+        Stamp { owner, seq, volume, directory, is_destroyed: false }
     }
 
     fn place(&self, volume: &Resource) -> Result<Place, String> {
@@ -229,60 +263,18 @@ impl Volumes {
         let below = path.strip_prefix(&root).map_err(|_| none())?.to_owned();
         Ok(Place::Directory { root, below })
     }
-
-    fn mark_mount(&self, root: &Path, stamp: Stamp<'_>) -> Result<Marker, String> {
-        let say =
-            |errno: Errno| format!("cannot use {}: {}", root.display(), io::Error::from(errno));
-        let directory = open_root(root).map_err(say)?;
-        let marker = marker_of(&directory).map_err(say)?;
-        if self.roots.get(root) != Some(&Root::Mount(Some(marker.device))) {
-            return Err(format!(
-                "cannot use {}: not the file system that was mounted there at the agent's start",
-                root.display()
-            ));
-        }
-        if holds_entries(&directory).map_err(say)? {
-            info!(path = %root.display(), "new volume keeps the content found there");
-        }
-        stamp.put_on(&directory);
-        rustix::fs::fsync(&directory).map_err(say)?;
-        Ok(marker)
-    }
 }
 
-/// Whether this agent has made a volume in the place of the one on record, later.
-fn is_replaced(record: &VolumeRecord, maker: Option<Maker>) -> bool {
-    maker.is_some_and(|maker| maker.is_after(record.create_seq))
-}
-
-fn make(
-    root: &Path,
-    below: &Path,
-    stamp: Stamp<'_>,
-    made: &mut Vec<(OwnedFd, OsString)>,
-) -> Result<Marker, String> {
-    let path = root.join(below);
-    let say = |errno: Errno| format!("cannot make {}: {}", path.display(), io::Error::from(errno));
-    let name = below.file_name().ok_or("a volume needs a name")?;
-    let parent = open_parent(root, below, Missing::Make).map_err(say)?;
-    let is_new = make_below(&parent, name).map_err(say)?;
-    let directory = open_below(&parent, name);
-    if is_new {
-        made.push((parent, name.to_owned()));
-    }
-    let directory = directory.map_err(say)?;
-    if !is_new && holds_entries(&directory).map_err(say)? {
-        // CREATE never wipes (spec 7.4, 7.6): what an operator put here becomes the volume's.
-        warn!(path = %path.display(), "a new volume takes over a directory that holds data");
-    }
-    stamp.put_on(&directory);
-    rustix::fs::fsync(&directory).map_err(say)?;
-    failpoint::pass("a volume's directory is synced");
-    marker_of(&directory).map_err(say)
+/// `<role>:<id>` of a volume.
+fn name_of(volume: &Resource) -> String {
+    VolumeKey::of(volume).map(|key| key.to_string()).unwrap_or_default()
 }
 
 /// Removes everything inside a mount's root, durably; the root stays.
-fn clear_mount(root: &Path, marker: Option<Marker>) -> Result<(), VolumeFailure> {
+fn clear_mount(
+    root: &Path,
+    is_it: impl Fn(&OwnedFd) -> rustix::io::Result<bool>,
+) -> Result<(), VolumeFailure> {
     let fail = |act| {
         let path = root.display().to_string();
         move |source: io::Error| VolumeFailure { path, act, source }
@@ -295,15 +287,25 @@ fn clear_mount(root: &Path, marker: Option<Marker>) -> Result<(), VolumeFailure>
         }
         Err(errno) => return Err(fail("open the mount")(errno.into())),
     };
-    if Some(marker_of(&directory).map_err(|e| fail("look at the mount")(e.into()))?) != marker {
+    if !is_it(&directory).map_err(|e| fail("look at the mount")(e.into()))? {
         error!(path = %root.display(), "left alone: not the mount of the destroyed volume");
         return Ok(());
     }
     empty(&directory).map_err(fail("empty the mount"))?;
+    // The stamp stays, for an old copy of the checkpoint; files put here later are no leftovers.
+    let place = Place::Mount(root.to_owned());
+    if let Ok(found) = Found::read(&place, &directory)
+        && let Some(stamp) = found.stamps().next()
+    {
+        let stamp = Stamp { directory: found.marker, is_destroyed: true, ..stamp.clone() };
+        stamp.put_on(&place, &directory);
+    }
     rustix::fs::fsync(&directory).map_err(|e| fail("sync the mount")(e.into()))?;
     failpoint::pass("an emptied mount is synced");
     Ok(())
 }
 
+#[cfg(test)]
+mod safety_tests;
 #[cfg(test)]
 mod tests;

@@ -32,7 +32,7 @@ fn rows() -> Vec<Vec<u8>> {
     let Order { seq, operation_id, operation } = order();
     let settled =
         Settled { seq, operation_id, outcome: Outcome::Failed { reason: "no space".to_owned() } };
-    let marker = Marker { device: 3, inode: 9 };
+    let marker = Marker { device: 3, inode: 9, birth: Some(7) };
     vec![
         encode(&fence()),
         encode(&order()),

@@ -17,8 +17,9 @@ pub(crate) enum OpenError {
     },
     /// The file is damaged.
     #[error(
-        "{path}: the checkpoint is corrupt ({what}); stop, keep a copy of the work directory, \
-         and restore it from a backup; volumes are untouched"
+        "{path}: the checkpoint is corrupt ({what}); keep a copy of this file and restore it from \
+         a backup; if the backup is older, `holdfast agent reconcile` then shows what differs; \
+         nothing was changed, and the volumes are untouched"
     )]
     Corrupt {
         /// The file.
@@ -40,7 +41,8 @@ pub(crate) enum OpenError {
     /// The file belongs to another work directory.
     #[error(
         "{path}: the checkpoint is that of {found}, and this work directory is {expected} (see \
-         meta/checkpoint_id); put the right one back; nothing was made or removed"
+         meta/checkpoint_id); put the right checkpoint back, or remove meta/checkpoint_id if that \
+         file is the damaged one; nothing was made or removed"
     )]
     Foreign {
         /// The file.

@@ -5,14 +5,31 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::ops::Bound;
 use std::sync::{Mutex, PoisonError};
 
+use redb::StorageBackend;
 use redb::backends::FileBackend;
-use redb::{BackendError, StorageBackend};
 
 /// Unit of what is kept in memory.
 const PAGE_BYTES: usize = 4_096;
+
+/// The locking methods of a `StorageBackend`, passed on to its field `file`.
+macro_rules! delegate_locks {
+    () => {
+        delegate_locks!(try_lock_range -> bool, try_lock_shared_range -> bool, lock_range -> (),
+            lock_shared_range -> (), unlock_range -> (), query_lock_range -> bool);
+    };
+    ($($method:ident -> $output:ty),+) => {$(
+        fn $method(
+            &self,
+            start: std::ops::Bound<u64>,
+            end: std::ops::Bound<u64>,
+        ) -> Result<$output, redb::BackendError> {
+            self.file.$method(start, end)
+        }
+    )+};
+}
+pub(super) use delegate_locks;
 
 /// A file as it is, with changes beside it. Takes the same locks as the store itself.
 #[derive(Debug)]
@@ -130,33 +147,7 @@ impl StorageBackend for Overlay {
         self.file.close()
     }
 
-    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.file.try_lock_range(start, end)
-    }
-
-    fn try_lock_shared_range(
-        &self,
-        start: Bound<u64>,
-        end: Bound<u64>,
-    ) -> Result<bool, BackendError> {
-        self.file.try_lock_shared_range(start, end)
-    }
-
-    fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.file.lock_range(start, end)
-    }
-
-    fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.file.lock_shared_range(start, end)
-    }
-
-    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.file.unlock_range(start, end)
-    }
-
-    fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.file.query_lock_range(start, end)
-    }
+    delegate_locks!();
 }
 
 #[cfg(test)]

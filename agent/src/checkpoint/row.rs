@@ -25,19 +25,22 @@ pub(super) struct VolumeRow {
     create_seq: Seq,
     device: u64,
     inode: u64,
+    /// Earlier agents neither write nor read it.
+    #[serde(default)]
+    birth: Option<u64>,
 }
 
 impl From<&VolumeRecord> for VolumeRow {
     fn from(record: &VolumeRecord) -> Self {
-        let VolumeRecord { create_seq, marker: Marker { device, inode } } = *record;
-        Self { create_seq, device, inode }
+        let VolumeRecord { create_seq, marker: Marker { device, inode, birth } } = *record;
+        Self { create_seq, device, inode, birth }
     }
 }
 
 impl From<VolumeRow> for VolumeRecord {
     fn from(row: VolumeRow) -> Self {
-        let VolumeRow { create_seq, device, inode } = row;
-        Self { create_seq, marker: Marker { device, inode } }
+        let VolumeRow { create_seq, device, inode, birth } = row;
+        Self { create_seq, marker: Marker { device, inode, birth } }
     }
 }
 

@@ -82,7 +82,9 @@ fn damage_is_refused_and_nothing_is_made_anew() {
         fs::write(&path, &bytes).unwrap();
         let error = open(folder.path(), "k2").expect_err(name);
         assert!(matches!(error, OpenError::Corrupt { .. }), "{name}: {error}");
-        assert!(error.to_string().contains("agent.redb"), "{name}: {error}");
+        let text = error.to_string();
+        assert!(text.contains("agent.redb") && text.contains("restore it"), "{name}: {text}");
+        assert_eq!(fs::read(&path).unwrap(), bytes, "{name}");
     }
 }
 
@@ -167,6 +169,26 @@ fn version_1_is_read_and_the_next_start_writes_version_3() {
         };
         checkpoint.start(&start).unwrap();
     }
+}
+
+/// A volume's row as version 0.1.0 wrote it; that version also reads today's rows.
+#[test]
+fn volume_rows_are_compatible_with_the_previous_version() {
+    use crate::core::event::{Marker, VolumeRecord};
+
+    #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    struct Previous {
+        create_seq: u64,
+        device: u64,
+        inode: u64,
+    }
+    let previous = Previous { create_seq: 2, device: 3, inode: 9 };
+    let row: row::VolumeRow = rmp_serde::from_slice(&encode(&previous)).unwrap();
+    let mut record = VolumeRecord::from(row);
+    assert_eq!(record, VolumeRecord { create_seq: Seq(2), marker: Marker::new(3, 9) });
+    record.marker.birth = Some(7);
+    let row = encode(&row::VolumeRow::from(&record));
+    assert_eq!(rmp_serde::from_slice::<Previous>(&row).unwrap(), previous);
 }
 
 /// Only entries that differ are written at a start, and none is forgotten.

@@ -202,9 +202,15 @@ impl Core {
         self.settle_hand(actions);
     }
 
-    /// What forbids an order that fits the resources: a volume that cannot be used, or is.
+    /// What forbids an order that fits the resources: a full disk, or a volume that cannot be
+    /// used, or is.
     fn obstacle(&self, order: &Order) -> Option<String> {
         match &order.operation {
+            Operation::Create { .. } | Operation::Launch(_) if self.is_disk_full => Some(
+                "the disk of the agent's work directory is full; free space on it, or use another \
+                 agent"
+                    .to_owned(),
+            ),
             Operation::Launch(launch) => {
                 let needed = launch.needed();
                 let mut keys = needed.volumes().filter_map(VolumeKey::of);
@@ -240,7 +246,13 @@ impl Core {
 
     fn volume_step(&self, order: &Order) -> Option<VolumeStep> {
         let is_replayed = self.hand.as_ref().is_some_and(|hand| hand.origin == Origin::Recovery);
-        let attempt = if is_replayed { Attempt::Replayed } else { Attempt::Ordered };
+        // Masters give this id only to the orders of `agent reconcile --recreate`.
+        let recreation = self.agent_id.as_ref().map(|agent_id| format!("{agent_id}.{}", order.seq));
+        let attempt = match is_replayed {
+            _ if recreation.as_deref() == Some(order.operation_id.as_str()) => Attempt::Recreated,
+            true => Attempt::Replayed,
+            false => Attempt::Ordered,
+        };
         match &order.operation {
             Operation::Create { volumes } => {
                 Some(VolumeStep::Create { seq: order.seq, volumes: volumes.clone(), attempt })

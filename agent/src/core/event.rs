@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::shown::Shown;
 use super::tasks::TaskMemory;
 use super::tasks::event::{Run, TaskEvent, TaskWrite};
@@ -34,6 +36,8 @@ pub(crate) enum Event {
     VolumesRemoved(Seq),
     /// What there is of volumes by now.
     Looked(Vec<Look>),
+    /// Whether the work directory's disk is full from now on.
+    DiskFull(bool),
     /// The agent leaves: it waits no longer for acknowledgements of what its tasks came to.
     Leave,
     /// What happened to executors and tasks, in this order.
@@ -184,12 +188,27 @@ impl VolumeKey {
 
 /// Which directory on the file system a volume is. Stands in the checkpoint, never inside the
 /// volume: users see an empty directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Marker {
-    /// Device number of the file system.
+    /// Device number of the file system; a reboot may change it.
     pub(crate) device: u64,
     /// Inode number of the directory.
     pub(crate) inode: u64,
+    /// Hash of the directory's creation time and the file system's UUID, where either is known.
+    pub(crate) birth: Option<u64>,
+}
+
+impl Marker {
+    /// A directory of unknown birth.
+    pub(crate) fn new(device: u64, inode: u64) -> Self {
+        Self { device, inode, birth: None }
+    }
+
+    /// Whether both are the same directory. The device number counts only for want of better.
+    pub(crate) fn is_same(self, other: Self) -> bool {
+        let births = self.birth.zip(other.birth);
+        self.inode == other.inode && births.map_or(self.device == other.device, |(a, b)| a == b)
+    }
 }
 
 /// What the checkpoint says about one volume.
@@ -204,7 +223,7 @@ pub(crate) struct VolumeRecord {
 /// A change of volume directories, which belongs to one order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum VolumeStep {
-    /// Make the directories, all or none; existing content stays.
+    /// Make the directories, all or none.
     Create {
         /// The order.
         seq: Seq,
@@ -230,6 +249,9 @@ pub enum Attempt {
     /// That of the checkpoint alone, which may be an old copy: what a later order has made stays
     /// that one's.
     Replayed,
+    /// That of an operator, who restores a volume that the checkpoint has lost: it gets its data
+    /// back.
+    Recreated,
 }
 
 /// What the checkpoint holds: all that the core needs to go on after a restart.
@@ -307,7 +329,7 @@ impl fmt::Display for VolumeKey {
 
 impl fmt::Display for VolumeRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Marker { device, inode } = self.marker;
+        let Marker { device, inode, .. } = self.marker;
         write!(f, "made by {} as {device}:{inode}", self.create_seq)
     }
 }

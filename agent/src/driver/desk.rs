@@ -21,6 +21,7 @@ use super::lookout::{self, Lookout, Missing};
 use super::notes::{changes_surroundings, ends_executor};
 use super::view::{ExecutorView, TaskView, View};
 use crate::checkpoint::Checkpoint;
+use crate::checkpoint::headroom::Headroom;
 use crate::core::Core;
 use crate::core::event::{Action, Event, Pause, VolumeKey, VolumeStep};
 use crate::core::tasks::event::{Clock, Run, TaskEvent};
@@ -29,6 +30,7 @@ use crate::metrics::Counters;
 use crate::runner::disk::{Measured, Usage};
 use crate::runner::gc::Sweep;
 use crate::runner::{Runner, is_custom, plan, tell};
+use crate::volumes::Volumes;
 
 /// Orders of one stream that are taken in together.
 const ORDERS_MAX: usize = 1_024;
@@ -39,6 +41,8 @@ const EVENTS_MAX: usize = 256;
 pub(super) struct Desk {
     pub(super) core: Core,
     pub(super) checkpoint: Checkpoint,
+    pub(super) headroom: Headroom,
+    pub(super) volumes: Volumes,
     pub(super) stream: Option<Stream>,
     pub(super) is_registered: bool,
     pub(super) counters: Counters,
@@ -62,10 +66,12 @@ pub(super) struct Desk {
 impl Desk {
     pub(super) fn run(&mut self, mut inbox: mpsc::Receiver<Input>) {
         self.step(Event::Started);
+        self.check_disk();
         let mut kept = None;
         while let Some(input) = kept.take().or_else(|| inbox.blocking_recv()) {
             match input {
                 Input::Event(event @ Event::Looked(_)) => {
+                    self.check_disk();
                     let before = self.missing();
                     self.step(event);
                     lookout::tell(&before, &self.missing());
@@ -103,6 +109,7 @@ impl Desk {
                     if self.is_current(id) {
                         if let MasterMessage::Orders(orders) = &mut message {
                             kept = more_orders(&mut inbox, id, &fence, orders);
+                            self.check_disk();
                         }
                         self.describe(&message);
                         self.step(Event::Received(fence, message));
@@ -115,6 +122,7 @@ impl Desk {
                     }
                 }
                 Input::View(answer) => {
+                    self.check_disk();
                     // An error means that nobody waits any more.
                     let _unread = answer.send(self.view());
                 }
@@ -123,6 +131,15 @@ impl Desk {
                     return;
                 }
             }
+        }
+    }
+
+    /// Tells the core when the disk has run full, or has space again.
+    fn check_disk(&mut self) {
+        let was_full = self.headroom.is_full();
+        self.headroom.check();
+        if self.headroom.is_full() != was_full {
+            self.step(Event::DiskFull(!was_full));
         }
     }
 
@@ -318,6 +335,8 @@ impl Desk {
                 .collect(),
             completed_tasks: self.core.completed_tasks().map(TaskView::from).collect(),
             disk: self.usage.borrow().clone(),
+            is_disk_full: self.headroom.is_full(),
+            leftovers: self.volumes.leftovers(),
         }
     }
 

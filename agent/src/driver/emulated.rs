@@ -293,7 +293,7 @@ impl<T: Fn(Told) + Send> Desk<T> {
         }
         self.next.push_back(match step {
             VolumeStep::Create { seq, volumes, .. } => {
-                let marker = Marker { device: 0, inode: 0 };
+                let marker = Marker::new(0, 0);
                 Event::VolumesMade(seq, Ok(volumes.iter().map(|_| marker).collect()))
             }
             VolumeStep::Destroy { seq, .. } => Event::VolumesRemoved(seq),

@@ -43,6 +43,7 @@ pub(super) fn start(volumes: Volumes, inputs: mpsc::Sender<Input>) -> std::io::R
             match wanted.recv_timeout(next_at.saturating_duration_since(Instant::now())) {
                 Ok(next) => made = next,
                 Err(RecvTimeoutError::Timeout) => {
+                    volumes.count_leftovers();
                     let looks: Vec<Look> = made.iter().filter_map(|m| look(&volumes, m)).collect();
                     if inputs.blocking_send(Input::Event(Event::Looked(looks))).is_err() {
                         return;

@@ -47,6 +47,10 @@ pub(crate) struct View {
     pub(crate) completed_tasks: Vec<TaskView>,
     /// What volumes hold, as far as it was measured.
     pub(crate) disk: Usage,
+    /// Whether the work directory's disk is full.
+    pub(crate) is_disk_full: bool,
+    /// Directories of earlier volumes that were moved aside.
+    pub(crate) leftovers: usize,
 }
 
 /// An executor.

@@ -117,7 +117,7 @@ fn full_disk_while_running() {
 /// No inode left on a PATH disk: the CREATE fails as a whole, and nothing stays behind.
 #[test]
 fn full_disk_fails_the_create() {
-    let Some(mounted) = Mounted::try_new("size=64k,nr_inodes=8") else { return };
+    let Some(mounted) = Mounted::try_new("size=64k,nr_inodes=12") else { return };
     let mut rig = Rig::new(Kind::Path(mounted.path().join("disk")));
     let volumes: Vec<String> = (0..9).map(|n| format!("v{n}")).collect();
     let volumes: Vec<(&str, i64)> = volumes.iter().map(|id| (id.as_str(), 1)).collect();

@@ -21,7 +21,7 @@ const PLOTS: [Plot; 4] = [
     // On a disk that uses inodes again, or a mount, the later volume looks like the first.
     |rig| [with_volume(rig), vec![rig.destroy(V1)], vec![rig.create(V1)]],
     |rig| [with_volume(rig), vec![rig.destroy(V1), rig.create(V1)], vec![]],
-    // A CREATE takes over the directory that it finds.
+    // A replayed CREATE finds the directory of a later one.
     |rig| [vec![rig.reserve(64)], vec![rig.create(V1), rig.destroy(V1)], vec![rig.create(V1)]],
     |rig| [vec![rig.reserve(64)], vec![rig.create(V1), rig.destroy(V1), rig.create(V1)], vec![]],
 ];
@@ -33,7 +33,9 @@ fn with_volume(rig: &mut Rig) -> Vec<Order> {
 
 fn has_stamps() -> bool {
     let written = setxattr(folder().path(), stamp::name(), b"", XattrFlags::empty());
-    written.inspect_err(|_| eprintln!("skipped: this process can stamp no directory")).is_ok()
+    written
+        .inspect_err(|_| test_support::skip("needs a file system with extended attributes"))
+        .is_ok()
 }
 
 fn mount() -> Option<(Mounted, Rig)> {
@@ -164,7 +166,10 @@ fn stamp_that_was_copied_counts_as_none() {
 /// of the agent's own user.
 #[test]
 fn stamp_that_a_task_can_write_counts_as_none() {
-    if !has_stamps() || !rustix::process::geteuid().is_root() {
+    if !rustix::process::geteuid().is_root() {
+        return test_support::skip("needs root");
+    }
+    if !has_stamps() {
         return;
     }
     let mut rig = Rig::new(Kind::Root);
@@ -172,8 +177,9 @@ fn stamp_that_a_task_can_write_counts_as_none() {
     rig.start().serve(&[batch]);
     let mut value = [0; 512];
     let length = getxattr(rig.directory("v1"), stamp::name(), &mut value[..]).unwrap();
-    // The order's number stands last.
-    let later = [&value[..length], b"0"].concat();
+    let mut later: serde_json::Value = serde_json::from_slice(&value[..length]).unwrap();
+    later["seq"] = 20.into();
+    let later = later.to_string().into_bytes();
     setxattr(rig.directory("v1"), "user.holdfast.made", &later, XattrFlags::empty()).unwrap();
 
     rig.start().serve(&[vec![rig.destroy(V1)]]);

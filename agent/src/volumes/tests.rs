@@ -138,7 +138,7 @@ fn agents_that_share_a_root_empty_their_own_trash() {
 }
 
 #[test]
-fn create_keeps_what_a_directory_holds() {
+fn create_keeps_what_an_operator_put_into_its_directory() {
     let bench = Bench::new();
     fs::create_dir_all(bench.directory()).unwrap();
     fs::write(bench.directory().join("old"), "x").unwrap();
@@ -169,7 +169,7 @@ fn destroy_runs_again_after_the_move() {
     bench.destroy(2, &volume, Some(record));
     // The batch went on: order 3 made the directory anew. Then the process died, and order 2
     // runs again from the checkpoint before it.
-    bench.create(&volume);
+    bench.volumes.create(Seq(3), std::slice::from_ref(&volume), Ordered).unwrap();
     fs::write(bench.directory().join("new"), "x").unwrap();
     bench.destroy(2, &volume, Some(record));
     assert!(bench.directory().join("new").exists(), "the new volume is not the old one");
@@ -199,11 +199,7 @@ fn links_are_not_followed() {
     std::os::unix::fs::symlink(outside.path(), bench.directory()).unwrap();
     let volume = volume(None);
     assert!(bench.volumes.create(Seq(1), std::slice::from_ref(&volume), Ordered).is_err());
-    let stat = fs::metadata(outside.path()).unwrap();
-    let marker = Marker {
-        device: std::os::unix::fs::MetadataExt::dev(&stat),
-        inode: std::os::unix::fs::MetadataExt::ino(&stat),
-    };
+    let marker = marker_of(&open_root(outside.path()).unwrap()).unwrap();
     bench.destroy(2, &volume, Some(VolumeRecord { create_seq: Seq(1), marker }));
     assert!(outside.path().join("precious").exists());
 }

@@ -187,7 +187,7 @@ impl Ground {
             VolumeStep::Create { seq, volumes, attempt } => {
                 let made = volumes.iter().map(|volume| {
                     let inode = self.directories.make((seq, attempt), volume)?;
-                    Ok(Marker { device: 1, inode })
+                    Ok(Marker::new(1, inode))
                 });
                 Ok(Event::VolumesMade(seq, made.collect()))
             }

@@ -34,7 +34,7 @@ pub(crate) fn mount_at(path: &Path, options: &str) -> bool {
     let output = Command::new("mount").args(mount).arg(path).output();
     let is_mounted = output.is_ok_and(|output| output.status.success());
     if !is_mounted {
-        eprintln!("skipped: this process may not mount");
+        test_support::skip("needs the right to mount a tmpfs");
     }
     is_mounted
 }

@@ -1,0 +1,122 @@
+//! Watches the free space of the work directory's disk, which tasks share with the agent. The file
+//! `headroom` holds some back. It is removed when the disk is full, so that supervisors and the log
+//! can still write, and is made again when there is space.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
+use tracing::{debug, error, info};
+
+/// Size of the file.
+const HEADROOM_BYTES: u64 = 2 << 20;
+/// A disk with less than either is full.
+const FULL: Free = Free { bytes: 1 << 20, inodes: 16 };
+/// A disk that was full needs both to take new work again.
+const RECOVERED: Free = Free { bytes: 2 << 20, inodes: 32 };
+/// A disk with both has space for the file too.
+const AMPLE: Free = Free { bytes: RECOVERED.bytes + HEADROOM_BYTES, inodes: RECOVERED.inodes };
+
+/// What a user other than root may still allocate on a disk.
+#[derive(Debug, Clone, Copy)]
+struct Free {
+    bytes: u64,
+    inodes: u64,
+}
+
+impl Free {
+    fn of(directory: impl AsFd) -> io::Result<Self> {
+        let disk = rustix::fs::fstatvfs(directory)?;
+        // A total of zero means that the file system has no such limit.
+        let available = |total, free| if total == 0 { u64::MAX } else { free };
+        Ok(Self {
+            bytes: available(disk.f_blocks, disk.f_bavail.saturating_mul(disk.f_frsize)),
+            inodes: available(disk.f_files, disk.f_favail),
+        })
+    }
+
+    fn covers(self, needed: Self) -> bool {
+        self.bytes >= needed.bytes && self.inodes >= needed.inodes
+    }
+}
+
+/// Whether the disk of this directory is full, or nearly.
+pub(crate) fn is_short_of_space(directory: impl AsFd) -> bool {
+    Free::of(directory).is_ok_and(|free| !free.covers(AMPLE))
+}
+
+/// Gives the space back; tells whether any was held.
+pub(super) fn release(work_dir: &Path) -> bool {
+    fs::remove_file(path_of(work_dir)).is_ok()
+}
+
+fn path_of(work_dir: &Path) -> PathBuf {
+    work_dir.join("headroom")
+}
+
+/// The state of the work directory's disk.
+#[derive(Debug)]
+pub(crate) struct Headroom {
+    work_dir: PathBuf,
+    /// While the disk is full: what must be free before it counts as full no more.
+    awaited: Option<Free>,
+}
+
+impl Headroom {
+    pub(crate) fn new(work_dir: &Path) -> Self {
+        Self { work_dir: work_dir.to_owned(), awaited: None }
+    }
+
+    /// The result of the last check.
+    pub(crate) fn is_full(&self) -> bool {
+        self.awaited.is_some()
+    }
+
+    /// Measures the disk, and releases or reserves the headroom.
+    pub(crate) fn check(&mut self) {
+        let free = match File::open(&self.work_dir).and_then(Free::of) {
+            Ok(free) => free,
+            Err(error) => return debug!(%error, "cannot measure the work directory's disk"),
+        };
+        match self.awaited {
+            None if !free.covers(FULL) => {
+                // The released space alone must not end the state.
+                self.awaited = Some(if release(&self.work_dir) { AMPLE } else { RECOVERED });
+                error!(
+                    work_dir = %self.work_dir.display(), free.bytes, free.inodes,
+                    "the disk is full: new tasks and volumes are refused until space is freed"
+                );
+            }
+            Some(awaited) if free.covers(awaited) => {
+                self.awaited = None;
+                info!(free.bytes, "the disk has space again: new tasks and volumes are accepted");
+            }
+            Some(_) | None => {}
+        }
+        if free.covers(AMPLE)
+            && let Err(error) = self.reserve()
+        {
+            debug!(%error, "cannot reserve headroom");
+        }
+    }
+
+    fn reserve(&self) -> io::Result<()> {
+        let path = path_of(&self.work_dir);
+        if fs::metadata(&path).is_ok_and(|file| file.len() >= HEADROOM_BYTES) {
+            return Ok(());
+        }
+        let mut options = File::options();
+        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, HEADROOM_BYTES) {
+            Err(Errno::NOTSUP) => {
+                io::copy(&mut io::Read::take(io::repeat(0xA5), HEADROOM_BYTES), &mut file)?;
+                file.flush()
+            }
+            allocated => Ok(allocated?),
+        }
+    }
+}
