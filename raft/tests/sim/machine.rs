@@ -14,7 +14,7 @@ use crate::checks::{Nodes, Running};
 use crate::support::Recorder;
 use crate::support::disk::SimDisk;
 use crate::support::faulty::Faulty;
-use crate::world::{SIZE, name};
+use crate::world::name;
 
 const PORT: u16 = 6050;
 
@@ -22,10 +22,10 @@ pub(crate) fn address(id: u64) -> String {
     format!("{}:{PORT}", name(id))
 }
 
-fn config(id: u64) -> NodeConfig {
+fn config(id: u64, size: u64) -> NodeConfig {
     NodeConfig {
         id: MasterId(id),
-        peers: (1..=SIZE).map(|id| (MasterId(id), address(id))).collect(),
+        peers: (1..=size).map(|id| (MasterId(id), address(id))).collect(),
         listen: format!("0.0.0.0:{PORT}"),
         work_dir: PathBuf::from("raft"),
         advertise: format!("{}:5050", name(id)),
@@ -44,7 +44,7 @@ fn config(id: u64) -> NodeConfig {
 
 /// One life of a machine.
 pub(crate) async fn run(
-    id: u64,
+    (id, size): (u64, u64),
     disk: SimDisk,
     network: Arc<Faulty>,
     nodes: Arc<Mutex<Nodes>>,
@@ -56,7 +56,7 @@ pub(crate) async fn run(
         executor: Arc::new(InTasks),
         fatal: Arc::new(fatal.clone()),
     };
-    match Node::start_in(config(id), environment).await {
+    match Node::start_in(config(id, size), environment).await {
         Ok(node) => {
             let runtime = Handle::current();
             nodes.lock().insert(id, Running { node, runtime });

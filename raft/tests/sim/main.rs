@@ -6,13 +6,14 @@
 //!
 //! Reading order: `storm.rs`, `world.rs` (the machines and what happens to them), `machine.rs`,
 //! `checks.rs` (what must hold), `client.rs`, `network.rs`, `failover.rs`, `wiped.rs`,
-//! `reports.rs`, `divergence.rs`.
+//! `links.rs`, `reports.rs`, `divergence.rs`.
 #![allow(clippy::unwrap_used, reason = "an assumption that fails ends the test")]
 
 mod checks;
 mod client;
 mod divergence;
 mod failover;
+mod links;
 mod machine;
 mod network;
 mod reports;

@@ -1,4 +1,4 @@
-//! Three simulated machines with their disks, and the weather.
+//! Simulated machines with their disks, and the weather.
 
 mod directed;
 
@@ -24,12 +24,14 @@ use crate::support::Recorder;
 use crate::support::disk::SimDisk;
 use crate::support::faulty::{Faults, Faulty};
 
+/// Nodes of a world, unless a test asks for another number.
 pub(crate) const SIZE: u64 = 3;
 /// Simulated time in which everything must be quiet after the weather.
 const CALM: Duration = Duration::from_secs(30);
 
 pub(crate) struct World {
     sim: Sim<'static>,
+    size: u64,
     random: StdRng,
     disks: BTreeMap<u64, SimDisk>,
     faults: BTreeMap<u64, Arc<Faults>>,
@@ -52,6 +54,10 @@ pub(crate) fn name(id: u64) -> String {
 
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
+        Self::of_size(seed, SIZE)
+    }
+
+    pub(crate) fn of_size(seed: u64, size: u64) -> Self {
         let seeded = Seeded::new(seed);
         let mut random = StdRng::seed_from_u64(seed);
         let mut sim = turmoil::Builder::new()
@@ -66,7 +72,7 @@ impl World {
         let (mut disks, mut faults, mut fatal) =
             (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let refusing = Refusing::default();
-        for id in 1..=SIZE {
+        for id in 1..=size {
             let disk = SimDisk::default().slow(random.random());
             disks.insert(id, disk.clone());
             let network = SimNetwork { refusing: refusing.clone() };
@@ -74,11 +80,18 @@ impl World {
             let nodes = nodes.clone();
             let fatal = fatal.entry(id).or_insert_with(Recorder::default).clone();
             sim.host(name(id), move || {
-                machine::run(id, disk.clone(), network.clone(), nodes.clone(), fatal.clone())
+                machine::run(
+                    (id, size),
+                    disk.clone(),
+                    network.clone(),
+                    nodes.clone(),
+                    fatal.clone(),
+                )
             });
         }
         Self {
             sim,
+            size,
             random,
             disks,
             faults,
@@ -182,7 +195,7 @@ impl World {
 
     fn is_quiet(&self) -> bool {
         let nodes = self.nodes.lock();
-        nodes.len() as u64 == SIZE && checks::is_quiet(&nodes)
+        nodes.len() as u64 == self.size && checks::is_quiet(&nodes)
     }
 
     /// Runs until all nodes follow one leader.
@@ -214,14 +227,14 @@ impl World {
 
     pub(crate) fn isolate(&mut self, id: u64) {
         self.note(&format!("isolate {id}"));
-        for other in (1..=SIZE).filter(|other| *other != id) {
+        for other in (1..=self.size).filter(|other| *other != id) {
             self.sim.partition(name(id), name(other));
         }
     }
 
     pub(crate) fn heal(&mut self, id: u64) {
         self.note(&format!("heal {id}"));
-        for other in (1..=SIZE).filter(|other| *other != id) {
+        for other in (1..=self.size).filter(|other| *other != id) {
             self.sim.repair(name(id), name(other));
         }
     }
@@ -251,7 +264,7 @@ impl World {
         let leader = self.leader_without(None).map(|(id, _)| id);
         let victim = match leader {
             Some(leader) if self.random.random_bool(0.6) => leader,
-            _ => self.random.random_range(1..=SIZE),
+            _ => self.random.random_range(1..=self.size),
         };
         let until = self.sim.elapsed() + Duration::from_millis(self.random.random_range(200..3000));
         if self.random.random_bool(0.6) {

@@ -1,5 +1,6 @@
 //! A network that cuts connections, falls silent, and lies about who listens where.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -29,6 +30,8 @@ struct State {
     cut: CancellationToken,
     is_silent: bool,
     silenced: Vec<Waker>,
+    /// Addresses whose answers are read in spite of the silence.
+    heard: BTreeSet<String>,
     knocks: Knocks,
     lies: u64,
 }
@@ -67,6 +70,16 @@ impl Faults {
     pub(crate) fn speak(&self) {
         let mut state = self.0.lock();
         state.is_silent = false;
+        state.heard.clear();
+        let silenced = std::mem::take(&mut state.silenced);
+        drop(state);
+        silenced.into_iter().for_each(Waker::wake);
+    }
+
+    /// A silent node reads the answers on its own connections to `address`, and nothing else.
+    pub(crate) fn hear_answers_of(&self, address: String) {
+        let mut state = self.0.lock();
+        state.heard.insert(address);
         let silenced = std::mem::take(&mut state.silenced);
         drop(state);
         silenced.into_iter().for_each(Waker::wake);
@@ -127,9 +140,14 @@ impl Faults {
         state.is_silent
     }
 
-    fn socket(self: &Arc<Self>, inner: Box<dyn Socket>, cut: CancellationToken) -> Box<dyn Socket> {
+    fn socket(
+        self: &Arc<Self>,
+        inner: Box<dyn Socket>,
+        cut: CancellationToken,
+        to: Option<String>,
+    ) -> Box<dyn Socket> {
         let cut = Box::pin(cut.cancelled_owned());
-        Box::new(FaultySocket { inner, faults: self.clone(), cut, is_cut: false })
+        Box::new(FaultySocket { inner, faults: self.clone(), cut, is_cut: false, to })
     }
 }
 
@@ -148,9 +166,11 @@ impl Network for Faulty {
         })
     }
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
-        let (connecting, faults) = (self.inner.connect(address), self.faults.clone());
+        let (connecting, faults) = (self.inner.connect(address.clone()), self.faults.clone());
         // Only accepted connections are cut.
-        Box::pin(async move { Ok(faults.socket(connecting.await?, CancellationToken::new())) })
+        Box::pin(async move {
+            Ok(faults.socket(connecting.await?, CancellationToken::new(), Some(address)))
+        })
     }
     fn knock(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
         let (knocking, Answer { delay, lie }) = (self.connect(address), self.faults.answer());
@@ -181,7 +201,7 @@ impl Listener for FaultyListener {
             .await;
             let socket = self.inner.accept().await?;
             let cut = self.faults.0.lock().cut.clone();
-            Ok(self.faults.socket(socket, cut))
+            Ok(self.faults.socket(socket, cut, None))
         })
     }
     fn local_address(&self) -> io::Result<SocketAddr> {
@@ -194,6 +214,8 @@ struct FaultySocket {
     faults: Arc<Faults>,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
     is_cut: bool,
+    /// The address that this node connected to; none for an accepted connection.
+    to: Option<String>,
 }
 
 impl FaultySocket {
@@ -212,7 +234,8 @@ impl AsyncRead for FaultySocket {
         if self.poll_cut(context) {
             return Poll::Ready(Ok(()));
         }
-        if self.faults.is_silent(context) {
+        let is_heard = self.to.as_ref().is_some_and(|to| self.faults.0.lock().heard.contains(to));
+        if !is_heard && self.faults.is_silent(context) {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_read(context, buffer)

@@ -2,12 +2,13 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::{ProposeError, Status};
 use resources::id::{LogIndex, Term};
 
-use super::{SIZE, World, name};
+use super::{World, name};
 use crate::checks::{self, Acknowledged, Running};
 use crate::support::disk::SimDisk;
 use crate::support::register::put;
@@ -74,7 +75,7 @@ impl World {
     /// A node hears nobody; what it says arrives.
     pub(crate) fn deafen(&mut self, id: u64) {
         self.note(&format!("deafen {id}"));
-        for other in (1..=SIZE).filter(|other| *other != id) {
+        for other in (1..=self.size).filter(|other| *other != id) {
             self.sim.partition_oneway(name(other), name(id));
         }
     }
@@ -82,8 +83,41 @@ impl World {
     /// Nobody hears a node; what others say arrives.
     pub(crate) fn mute(&mut self, id: u64) {
         self.note(&format!("mute {id}"));
-        for other in (1..=SIZE).filter(|other| *other != id) {
+        for other in (1..=self.size).filter(|other| *other != id) {
             self.sim.partition_oneway(name(id), name(other));
+        }
+    }
+
+    /// Cuts every link but these.
+    pub(crate) fn keep_only(&mut self, links: &[(u64, u64)]) {
+        for one in 1..=self.size {
+            for other in one + 1..=self.size {
+                if !links.contains(&(one, other)) && !links.contains(&(other, one)) {
+                    self.sim.partition(name(one), name(other));
+                }
+            }
+        }
+    }
+
+    /// Every link takes this long there and back.
+    pub(crate) fn set_round_trip(&mut self, time: Duration) {
+        for one in 1..=self.size {
+            for other in one + 1..=self.size {
+                self.sim.set_link_latency(name(one), name(other), time / 2);
+            }
+        }
+    }
+
+    /// Runs until `find` finds something. Fails the test after `limit` of simulated time.
+    #[track_caller]
+    pub(crate) fn until<T>(&mut self, limit: Duration, find: impl Fn(&Self) -> Option<T>) -> T {
+        let end = self.elapsed() + limit;
+        loop {
+            if let Some(found) = find(self) {
+                return found;
+            }
+            assert!(self.elapsed() < end, "not reached within {limit:?}");
+            self.tick().unwrap();
         }
     }
 

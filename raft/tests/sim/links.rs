@@ -1,0 +1,101 @@
+//! Links that are slow, deliver late, or connect only some of the nodes.
+
+use std::time::Duration;
+
+use crate::machine::address;
+use crate::world::{SIZE, World};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Both followers acknowledge an entry, and the answers arrive after a successor has written. The
+/// first one commits the entry, so the old leader has a new request for the other follower that
+/// ends at the same entry. The second answer must not count as one to that request.
+#[test]
+fn late_acknowledgements_confirm_no_read() {
+    for seed in 800..808 {
+        let mut world = World::new(seed);
+        let (old, _) = world.settle();
+        let followers: Vec<u64> = (1..=SIZE).filter(|id| *id != old).collect();
+        world.write(old, 0..1);
+        world.settle();
+        let last = |world: &World, id: u64| world.status(id).unwrap().last_log;
+        let before = last(&world, old);
+        let late = world.try_write(old, 1);
+        world.until(SECOND, |world| followers.iter().find(|id| last(world, **id) > before));
+        world.faults(old).fall_silent();
+        let (next, _) = world.settle_without(old);
+        world.write(next, 2..3);
+
+        let read = world.try_read(old);
+        for follower in &followers {
+            world.run(Duration::from_millis(20));
+            world.faults(old).hear_answers_of(address(*follower));
+        }
+        let answer = world.until(5 * SECOND, |_| read.lock().clone());
+        assert!(answer.is_err(), "seed {seed}: a stale read passed");
+        assert!(matches!(*late.lock(), Some(Ok(_))), "seed {seed}: no late answer came");
+    }
+}
+
+/// The heartbeats of the old leader would renew the lease of the one node that it still reaches,
+/// and without the vote of that node the connected three are no majority.
+#[test]
+fn majority_elects_while_the_old_leader_reaches_one_of_it() {
+    for seed in 810..814 {
+        let mut world = World::of_size(seed, 5);
+        let (old, _) = world.settle();
+        let others: Vec<u64> = (1..=5).filter(|id| *id != old).collect();
+        let (one, two, bridge) = (others[0], others[1], others[2]);
+        world.keep_only(&[(one, two), (one, bridge), (two, bridge), (bridge, old)]);
+        // Only the old leader and the bridge get this entry, so only the bridge can win.
+        if seed % 2 == 0 {
+            drop(world.try_write(old, 1000));
+        }
+        let (next, term) = world.until(5 * SECOND, |world| world.leader_without(Some(old)));
+        world.write(next, 0..10);
+        world.run(5 * SECOND);
+        world.write(next, 10..20);
+        assert_eq!(world.leader(), Some((next, term)), "seed {seed}");
+    }
+}
+
+/// The leader stays, and each write and read after an idle time succeeds at the first attempt.
+fn assert_serves(world: &mut World, what: &str) {
+    let (leader, term) = world.leader().expect(what);
+    for key in 0..10 {
+        // Meets the heartbeats in another phase each time.
+        world.run(Duration::from_millis(1_000 + 37 * key));
+        let write = world.try_write(leader, key);
+        world.until(2 * SECOND, |_| write.lock().clone()).expect(what);
+        world.run(Duration::from_millis(500 + 23 * key));
+        let read = world.try_read(leader);
+        world.until(2 * SECOND, |_| read.lock().clone()).expect(what);
+    }
+    assert_eq!(world.leader(), Some((leader, term)), "{what}");
+}
+
+#[test]
+fn links_that_become_slow_keep_their_leader() {
+    for (seed, millis) in [(820, 120), (821, 190), (822, 250)] {
+        let mut world = World::new(seed);
+        let before = world.settle();
+        world.set_round_trip(Duration::from_millis(millis));
+        world.run(5 * SECOND);
+        assert_serves(&mut world, &format!("{millis} ms"));
+        assert_eq!(world.leader(), Some(before), "{millis} ms");
+    }
+}
+
+#[test]
+fn leaders_are_elected_over_slow_links() {
+    for seed in 830..834 {
+        let mut world = World::new(seed);
+        world.set_round_trip(Duration::from_millis(250));
+        world.run(10 * SECOND);
+        assert_serves(&mut world, &format!("seed {seed}"));
+        let (old, _) = world.settle();
+        world.kill(old);
+        world.run(10 * SECOND);
+        assert_serves(&mut world, &format!("seed {seed}, after a failover"));
+    }
+}
