@@ -26,6 +26,7 @@ use crate::membership::Finisher;
 use crate::network::{self, Dialer, Handshake, Mailbox, PeerService};
 use crate::node::{Inner, Node};
 use crate::partial::Partial;
+use crate::quorum_loss::QuorumLoss;
 use crate::reads::Barrier;
 use crate::recover;
 use crate::registry::Registry;
@@ -184,7 +185,8 @@ impl<M: Machine> Node<M> {
         let closing = CancellationToken::new();
         let timeout = config.election_timeout_max();
         let (announced, leadership) = watch::channel(Leadership::Unknown { term: Term(0) });
-        let (barrier, serving_reads) = Barrier::new(parts.raft.clone(), timeout * 2);
+        let (barrier, serving_reads) =
+            Barrier::new(parts.raft.clone(), parts.members.clone(), timeout * 2);
         let shared = Shared::default();
         let watcher =
             Watcher { heard: shared.heard.clone(), timeout, announced, closing: closing.clone() };
@@ -195,6 +197,7 @@ impl<M: Machine> Node<M> {
         };
         let (auditor, repair) = parts.auditing(&config, &leadership);
         let (registry, watchdog) = (parts.registry(), parts.watchdog(&config, &shared));
+        let quorum_loss = parts.quorum_loss(&config);
         let Parts { timing, raft, log, snapshots, state, handshake, members, .. } = parts;
         let Parts { audited, room, partial, trail, dialer, .. } = parts;
         let finisher = Finisher { raft: raft.clone(), changing: shared.changing.clone() };
@@ -215,6 +218,8 @@ impl<M: Machine> Node<M> {
             supervisor.spawn_endless("members", registry.run()),
             supervisor.spawn_endless("membership", finisher.run()),
             supervisor.spawn_endless("watchdog", watchdog.run()),
+            supervisor.spawn_endless("quorum loss", quorum_loss.run()),
+            supervisor.spawn_endless("election timer", failover.clone().watch_silence()),
             supervisor.spawn_endless("failover", failover.run()),
             supervisor.spawn_endless("room", room.clone().watch()),
             supervisor.spawn_endless("trail", trail.clone().run()),
@@ -314,6 +319,15 @@ impl<M: Machine> Parts<M> {
         }
     }
 
+    fn quorum_loss(&self, config: &NodeConfig) -> QuorumLoss<M> {
+        QuorumLoss {
+            raft: self.raft.clone(),
+            silence: self.dialer.silence(),
+            period: config.election_timeout_max() * 2,
+            heartbeat: config.heartbeat,
+        }
+    }
+
     fn watchdog(&self, config: &NodeConfig, shared: &Shared) -> Watchdog<M> {
         Watchdog {
             id: config.id.0,
@@ -363,6 +377,8 @@ impl<M: Machine> Parts<M> {
         Failover {
             id: config.id.0,
             lease: config.lease(),
+            timeout: config.election_timeout_max(),
+            room: self.room.clone(),
             raft: self.raft.clone(),
             log: self.log.clone(),
             lines: Arc::default(),

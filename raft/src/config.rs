@@ -48,13 +48,13 @@ impl NodeConfig {
     /// The settings of the consensus library. What its defaults would do to us is said here,
     /// because two of them lose or endanger data.
     ///
-    /// The library's followers hold a lease of its longest timeout on a silent leader, and only
-    /// then draw their timeout. Both together begin where our longest timeout ends: with the
-    /// defaults somebody stands for election after 600 to 800 ms of silence, and never while the
-    /// leader still counts as known.
+    /// The library's shortest timeout is also its deadline for a vote, so it must hold a round trip
+    /// and a sync: 350 ms with the defaults. Its longest is the lease, which must end before a
+    /// leader counts as gone. Its followers wait for both, one after the other; `failover/` does
+    /// not, and stands for election after 600 to 800 ms of silence.
     pub(crate) fn consensus(&self) -> Result<Config, openraft::ConfigError> {
         let beyond_heartbeat = self.heartbeat + Duration::from_millis(1);
-        let timeout_min = (self.election_timeout * 2 / 3).max(beyond_heartbeat);
+        let timeout_min = (self.election_timeout * 7 / 6).max(beyond_heartbeat);
         Config {
             cluster_name: "holdfast".to_owned(),
             heartbeat_interval: millis(self.heartbeat),
@@ -81,7 +81,7 @@ impl NodeConfig {
 
     /// How long a follower of the library refuses to vote after a word of its leader.
     pub(crate) fn lease(&self) -> Duration {
-        self.election_timeout * 4 / 3
+        self.election_timeout * 11 / 6
     }
 }
 
@@ -176,10 +176,8 @@ mod tests {
         assert!(consensus.max_in_snapshot_log_to_keep > 0);
     }
 
-    /// A leader that is silent for longer than the longest election timeout counts as gone:
-    /// nobody stands for election before that, and everybody soon after.
     #[test]
-    fn lease_and_timeout_together_begin_where_the_leader_is_gone() {
+    fn vote_may_take_an_election_timeout_and_the_lease_ends_before_the_leader_is_gone() {
         for (heartbeat, election_timeout) in [(100, 300), (200, 1500), (20, 60), (100, 210)] {
             let ms = Duration::from_millis;
             let config = NodeConfig {
@@ -188,10 +186,8 @@ mod tests {
                 ..config()
             };
             let consensus = config.consensus().unwrap();
-            let lease = consensus.election_timeout_max;
-            let silence = lease + consensus.election_timeout_min..lease * 2;
-            assert_eq!(u128::from(silence.start), config.election_timeout_max().as_millis());
-            assert_eq!(silence.end, election_timeout * 8 / 3);
+            assert!(consensus.election_timeout_min > election_timeout);
+            assert!(ms(consensus.election_timeout_max) < config.election_timeout_max());
         }
     }
 }

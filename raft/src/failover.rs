@@ -28,6 +28,7 @@ use crate::divergence::Audited;
 use crate::leadership::Heard;
 use crate::log_store::LogStore;
 use crate::machine::Machine;
+use crate::room::Room;
 use crate::status::FailoverCounts;
 use crate::types::{Raft, Types, Vote};
 use crate::watchdog::Stall;
@@ -44,6 +45,9 @@ pub(crate) struct Failover<M: Machine> {
     pub(crate) id: u64,
     /// How long after a word of its leader this node refuses to vote.
     pub(crate) lease: Duration,
+    /// The silence after which a leader counts as gone: the longest election timeout.
+    pub(crate) timeout: Duration,
+    pub(crate) room: Arc<Room>,
     pub(crate) raft: Raft<M>,
     pub(crate) log: LogStore<M>,
     pub(crate) lines: Arc<Lines>,

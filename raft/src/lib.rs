@@ -11,8 +11,8 @@
 //! `journal`, `log_filler`, `log_rows`, `log_files`), `snapshot`, `partial`, `archive` and
 //! `restore` (backups), `offline` and `recover` (a directory that no master has open),
 //! `state_machine`, `trail` (what was applied, on record), `quarantine` and `divergence` (masters
-//! whose states differ), `building`, `reads`, `failover`, `registry`, `upkeep`, `handover`, `room`,
-//! `watchdog`, `network`, and [`runtime`].
+//! whose states differ), `building`, `reads`, `failover`, `registry`, `upkeep`, `quorum_loss`,
+//! `handover`, `room`, `watchdog`, `network`, and [`runtime`].
 
 /// What of the consensus library's own lines is worth a reader's time, as a filter of `tracing`:
 /// none. It calls a task an error that still talks to a core which was told to stop, and whatever
@@ -53,6 +53,7 @@ mod network;
 mod offline;
 mod partial;
 mod quarantine;
+mod quorum_loss;
 mod reads;
 mod recover;
 mod registry;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::network::Acknowledged;
+use crate::network::{Acknowledged, Confirmations, RoundTrips};
 use crate::types::Membership;
 
 /// Nodes and the random numbers of their data directories.
@@ -28,6 +28,8 @@ pub(crate) struct Members {
     news: Notify,
     /// What they have acknowledged while this node led.
     pub(crate) acknowledged: Acknowledged,
+    pub(crate) confirmations: Confirmations,
+    pub(crate) round_trips: RoundTrips,
 }
 
 #[derive(Debug, Default)]

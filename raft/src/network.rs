@@ -1,14 +1,18 @@
 //! Peers talking to peers over gRPC streams. Must not know what entries mean.
-//! Reading order: `hello.rs` (who speaks), `greeting.rs`, `client.rs`, `acknowledged.rs`,
-//! `commits.rs`, `audit.rs`, `relay.rs`, `server.rs`, `transfer.rs`, `socket.rs`.
+//! Reading order: `hello.rs` (who speaks), `greeting.rs`, `client.rs`, `heartbeats.rs`,
+//! `confirmations.rs`, `acknowledged.rs`, `round_trips.rs`, `commits.rs`, `audit.rs`, `relay.rs`,
+//! `server.rs`, `transfer.rs`, `socket.rs`.
 
 mod acknowledged;
 mod audit;
 mod client;
 mod commits;
+mod confirmations;
 mod greeting;
+mod heartbeats;
 mod hello;
 mod relay;
+mod round_trips;
 mod server;
 mod socket;
 mod transfer;
@@ -17,11 +21,18 @@ use std::time::Duration;
 
 pub(crate) use acknowledged::Acknowledged;
 pub(crate) use client::Dialer;
+pub(crate) use confirmations::Confirmations;
 pub(crate) use greeting::{Unmet, greet, meet};
 pub(crate) use hello::Handshake;
 pub(crate) use relay::Mailbox;
+pub(crate) use round_trips::RoundTrips;
 pub(crate) use server::{PeerService, serve};
 
+/// Longest time to connect: two round trips with TLS.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longest time until a call is answered or a stream is open, the time to connect included. The
+/// library's own deadlines follow from its timers, and may be shorter than a round trip.
+const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Idle time after which a connection is probed. A peer that vanished without a reset is
 /// noticed after this and [`KEEPALIVE_TIMEOUT`]; without it a stream would hang until the
 /// system gives up, many minutes later.

@@ -1,16 +1,21 @@
 //! Linearizable reads: a round of the leader's heartbeats proves that it still led when the read
 //! began (ReadIndex, Raft dissertation §6.4). Never a lease: fast failover gives leases up.
+//! The library gives the index; `network/confirmations.rs` gives the proof.
 //! Must not know what is read. Next: `failover.rs`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ReadPolicy;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
+use openraft::vote::RaftLeaderId;
 use resources::id::{LogIndex, MasterId};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::ProposeError;
 use crate::machine::Machine;
+use crate::members::Members;
 use crate::types::{Raft, Types};
 
 type Answer = Result<LogIndex, ProposeError>;
@@ -26,10 +31,11 @@ impl Barrier {
     /// The barrier, and the task that serves it until the last handle is gone.
     pub(crate) fn new<M: Machine>(
         raft: Raft<M>,
+        members: Arc<Members>,
         timeout: Duration,
     ) -> (Self, impl Future<Output = ()> + Send) {
         let (waiting, readers) = mpsc::unbounded_channel();
-        (Self { waiting }, serve(raft, timeout, readers))
+        (Self { waiting }, serve(raft, members, timeout, readers))
     }
 
     /// Returns when everything that was committed before the call is applied here.
@@ -42,6 +48,7 @@ impl Barrier {
 
 async fn serve<M: Machine>(
     raft: Raft<M>,
+    members: Arc<Members>,
     timeout: Duration,
     mut readers: mpsc::UnboundedReceiver<oneshot::Sender<Answer>>,
 ) {
@@ -50,7 +57,7 @@ async fn serve<M: Machine>(
         while let Ok(reader) = readers.try_recv() {
             served.push(reader);
         }
-        let answer = match tokio::time::timeout(timeout, round(&raft)).await {
+        let answer = match tokio::time::timeout(timeout, round(&raft, &members)).await {
             Ok(answer) => answer,
             Err(_) => Err(ProposeError::NoQuorum),
         };
@@ -61,11 +68,29 @@ async fn serve<M: Machine>(
     }
 }
 
-async fn round<M: Machine>(raft: &Raft<M>) -> Answer {
+async fn round<M: Machine>(raft: &Raft<M>, members: &Members) -> Answer {
+    // Before the library is asked, so that the heartbeats which it sends for this read count.
+    let began = members.confirmations.now();
     let linearizer =
         raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(|error| refusal(&error))?;
     let ready = linearizer.await_ready(raft).await.map_err(|_| ProposeError::Stopped)?;
-    Ok(LogIndex(ready.read_log_id().index()))
+    let (index, term) =
+        (ready.read_log_id().index(), ready.read_log_id().committed_leader_id().term);
+    let mut metrics = raft.server_metrics();
+    loop {
+        let now = metrics.borrow_and_update().clone();
+        if !now.state.is_leader() || now.vote.leader_id().term() > term {
+            return Err(ProposeError::NotLeader { leader: now.current_leader.map(MasterId) });
+        }
+        let voters = now.membership_config.membership().get_joint_config();
+        tokio::select! {
+            biased;
+            () = members.confirmations.quorum(now.id, voters, term, began) => {
+                return Ok(LogIndex(index));
+            }
+            changed = metrics.changed() => changed.map_err(|_| ProposeError::Stopped)?,
+        }
+    }
 }
 
 fn refusal<M: Machine>(

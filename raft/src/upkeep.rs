@@ -1,7 +1,7 @@
 //! What a node does for itself in the background: notices that its consensus core has died, and
 //! bounds the log by bytes, since an entry may hold one call or a thousand. Must not know what
 //! entries mean.
-//! Next: `handover.rs`.
+//! Next: `quorum_loss.rs`.
 
 use std::sync::Arc;
 

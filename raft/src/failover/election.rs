@@ -1,8 +1,10 @@
 //! Who stands for election after the leader's death, and when: one after the other, in the order
 //! of their ids. Two that stand at once would split the votes, and pre-votes do not help against
-//! that: both would get them. Must not know how a death is found out.
+//! that: both would get them. A leader that is only silent is left to a random timeout. Must not
+//! know how a death is found out.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use tokio::time::Instant;
 
 use super::{Failover, Followed, Suspect, Verdict};
 use crate::machine::Machine;
+use crate::runtime;
 use crate::types::{Types, Vote};
 
 /// Time between one candidate and the next. More than the skew between the nodes' discoveries
@@ -71,6 +74,32 @@ impl<M: Machine> Failover<M> {
             tracing::info!(round, rank, dead = followed.leader.node, "standing for election");
             if self.raft.trigger().elect(true).await.is_err() {
                 return;
+            }
+        }
+    }
+
+    /// Stands for election once after each silence of the leader that lasts the timeout and a
+    /// random part of a third more. The library's own timer comes later, and repeats the attempt.
+    /// Never returns.
+    pub(crate) async fn watch_silence(self: Arc<Self>) {
+        let mut handled = None;
+        loop {
+            let Some(heard) = self.heard.last().filter(|heard| Some(*heard) != handled) else {
+                tokio::time::sleep(self.timeout).await;
+                continue;
+            };
+            handled = Some(heard);
+            tokio::time::sleep_until(heard + self.timeout).await;
+            if self.heard.last() != handled {
+                continue;
+            }
+            let part = u32::from(runtime::random().to_le_bytes()[0]);
+            tokio::time::sleep(self.timeout / 3 * part / 256).await;
+            let is_fit =
+                !self.stall.is_on() && !self.room.is_full() && self.audited.found().is_none();
+            if is_fit && self.heard.last() == handled && self.followed().await.is_some() {
+                // Fails only when the core has stopped.
+                drop(self.raft.trigger().elect(true).await);
             }
         }
     }

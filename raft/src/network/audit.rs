@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proto::holdfast::raft as wire;
 
-use super::KEEPALIVE_TIMEOUT;
+use super::CALL_TIMEOUT;
 use super::client::{Dialer, Lane};
 use super::transfer::{self, Received};
 use crate::divergence;
@@ -38,7 +38,7 @@ impl<M: Machine> Dialer<M> {
         let connection = self.member(target, Lane::Control)?;
         let mut client = connection.client(Lane::Control).map_err(io::Error::other)?;
         let telling = client.quarantine(connection.request(request));
-        let answer = tokio::time::timeout(KEEPALIVE_TIMEOUT, telling).await?;
+        let answer = tokio::time::timeout(CALL_TIMEOUT, telling).await?;
         connection.open(answer).map(drop).map_err(io::Error::other)
     }
 

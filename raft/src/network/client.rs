@@ -1,5 +1,5 @@
 //! Calls to peers, as the consensus library wants them. Must not know what entries mean.
-//! Next: `server.rs`.
+//! Next: `heartbeats.rs`.
 //!
 //! Each peer has three connections, so that neither a batch of entries nor a snapshot delays a
 //! heartbeat or a vote. Every failure of transport is reported as "unreachable", because only
@@ -27,28 +27,26 @@ use openraft::storage::Snapshot;
 use openraft::vote::RaftLeaderId as _;
 use parking_lot::Mutex;
 use proto::holdfast::raft::raft_service_client::RaftServiceClient;
+use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Response, Status};
 
 use super::acknowledged::Promise;
+use super::heartbeats::{Answer, Heartbeats};
 use super::{
-    CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW, commits,
-    transfer,
+    CALL_TIMEOUT, CONNECT_TIMEOUT, CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL,
+    KEEPALIVE_TIMEOUT, STREAM_WINDOW, commits, transfer,
 };
 use crate::codec::{self, Undecodable};
 use crate::env::Network;
 use crate::log_store::LogStore;
 use crate::machine::Machine;
 use crate::members::Members;
+use crate::quorum_loss::Silence;
 use crate::snapshot::Image;
 use crate::types::{CommittedLeaderId, Peer, Types, Vote};
 
-/// Longest time to connect.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Shortest deadline for opening a stream; the library's own may be as short as a heartbeat.
-const OPEN_TIMEOUT: Duration = Duration::from_millis(500);
-
-type Failure<M> = RPCError<Types<M>>;
+pub(super) type Failure<M> = RPCError<Types<M>>;
 type Client = RaftServiceClient<Channel>;
 
 /// What a connection is for.
@@ -74,6 +72,7 @@ struct Links<M: Machine> {
     message_bytes: usize,
     backoff: Duration,
     members: Arc<Members>,
+    silence: Arc<Silence>,
     channels: Mutex<BTreeMap<(u64, Lane), (String, Channel)>>,
 }
 
@@ -92,9 +91,15 @@ impl<M: Machine> Dialer<M> {
         message_bytes: usize,
         backoff: Duration,
     ) -> Self {
-        let channels = Mutex::default();
-        let links = Links { log, network, handshake, message_bytes, backoff, members, channels };
+        let (channels, silence) = (Mutex::default(), Arc::default());
+        let links =
+            Links { log, network, handshake, message_bytes, backoff, members, silence, channels };
         Self { links: Arc::new(links) }
+    }
+
+    /// The switch that holds back what would renew a follower's lease.
+    pub(crate) fn silence(&self) -> Arc<Silence> {
+        self.links.silence.clone()
     }
 
     /// A connection for calls of ours.
@@ -105,7 +110,8 @@ impl<M: Machine> Dialer<M> {
     }
 
     fn connection(&self, target: u64, node: &Peer, lane: Lane) -> Connection<M> {
-        Connection { links: self.links.clone(), target, address: node.addr.clone(), lane }
+        let (links, address) = (self.links.clone(), node.addr.clone());
+        Connection { links, target, address, lane, heartbeats: Heartbeats::new() }
     }
 }
 
@@ -165,9 +171,16 @@ pub(crate) struct Connection<M: Machine> {
     target: u64,
     address: String,
     lane: Lane,
+    heartbeats: Heartbeats<M>,
 }
 
 impl<M: Machine> Connection<M> {
+    /// Another handle, for a call that outlives the library's deadline.
+    fn detached(&self) -> Self {
+        let (links, address) = (self.links.clone(), self.address.clone());
+        Self { links, address, heartbeats: Heartbeats::new(), ..*self }
+    }
+
     pub(super) fn client(&self, lane: Lane) -> Result<Client, Failure<M>> {
         // The library keeps its streams when a member moves, so the address is looked up.
         let moved = self.links.members.address_of(self.target);
@@ -195,6 +208,13 @@ impl<M: Machine> Connection<M> {
         Ok(answer.into_inner())
     }
 
+    fn expect_no_silence(&self, term: u64) -> Result<(), Failure<M>> {
+        match self.links.silence.covers(term) {
+            true => Err(unreachable(&io::Error::other("no quorum acknowledges this leader"))),
+            false => Ok(()),
+        }
+    }
+
     /// Holds the answers on a stream of this term to what the peer has acknowledged before.
     fn watch(&self, term: u64) -> impl Fn(&StreamAppendResult<Types<M>>) + use<M> {
         let (members, peer, lane) = (self.links.members.clone(), self.target, self.lane);
@@ -210,6 +230,27 @@ impl<M: Machine> Connection<M> {
         }
     }
 
+    /// Sends one heartbeat and notes what its answer proves.
+    async fn heartbeat(self, heartbeat: AppendEntriesRequest<Types<M>>) -> Answer<M> {
+        let (term, members) = (heartbeat.vote.leader_id().term(), &self.links.members);
+        let (watch, mut client) = (self.watch(term), self.client(Lane::Control)?);
+        let request = self.request(stream::iter([codec::append_to_wire::<M>(&heartbeat)]));
+        let (moment, began) = (members.confirmations.now(), Instant::now());
+        let mut answers = self.open(client.stream_append(request).await)?;
+        // The peer opens the stream at once, while its answer may wait for its disk.
+        members.round_trips.note(self.target, began);
+        let answer = answers.message().await.map_err(|status| unreachable(&status))?;
+        let answer = answer.ok_or(Undecodable::Missing("answer"));
+        let result = decoded::<M, _>(answer.and_then(codec::appended_from_wire::<M>))?;
+        watch(&result);
+        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+            members.confirmations.note(self.target, term, moment);
+        }
+        // A stream that is dropped before its end is reset.
+        drop(answers.message().await);
+        Ok(result)
+    }
+
     async fn ask_vote(
         &self,
         request: &VoteRequest<Types<M>>,
@@ -218,15 +259,20 @@ impl<M: Machine> Connection<M> {
     ) -> Result<VoteResponse<Types<M>>, Failure<M>> {
         let mut client = self.client(Lane::Control)?;
         let request = self.request(codec::vote_request_to_wire::<M>(request));
-        let answer = within::<M, _>(deadline, async {
+        let began = Instant::now();
+        let answer = within::<M, _>(deadline.max(CALL_TIMEOUT), async {
             if is_pre_vote { client.pre_vote(request).await } else { client.vote(request).await }
         })
         .await?;
-        decoded::<M, _>(codec::vote_response_from_wire::<M>(&self.open(answer)?))
+        let answer = self.open(answer)?;
+        if is_pre_vote {
+            self.links.members.round_trips.note(self.target, began);
+        }
+        decoded::<M, _>(codec::vote_response_from_wire::<M>(&answer))
     }
 }
 
-fn unreachable<M: Machine>(error: &(impl std::error::Error + 'static)) -> Failure<M> {
+pub(super) fn unreachable<M: Machine>(error: &(impl std::error::Error + 'static)) -> Failure<M> {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
@@ -258,29 +304,33 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as AppendResults<'s, M>);
             };
+            let term = first.vote.leader_id().term();
+            self.expect_no_silence(term)?;
+            if self.lane == Lane::Control {
+                let (previous, call) = (first.prev_log_id, self.detached().heartbeat(first));
+                let call = async move { within::<M, _>(CALL_TIMEOUT, call).await? };
+                let result = self.heartbeats.send(previous, option.soft_ttl(), call).await?;
+                return Ok(Box::pin(stream::iter([Ok(result)])) as AppendResults<'s, M>);
+            }
             // The log was purged under this stream. With its end the library asks its core what
             // this follower needs now, which is the snapshot.
-            let (log, is_log) = (self.links.log.clone(), self.lane == Lane::Log);
+            let log = self.links.log.clone();
             let is_served = move |request: &AppendEntriesRequest<Types<M>>| {
-                let next = request.prev_log_id.map_or(0, |id| id.index + 1);
-                !is_log || next >= log.first()
+                request.prev_log_id.map_or(0, |id| id.index + 1) >= log.first()
             };
             if !is_served(&first) {
                 return Err(unreachable(&io::Error::other("the entries are purged")));
             }
-            let watch = self.watch(first.vote.leader_id().term());
+            let (watch, silence) = (self.watch(term), self.links.silence.clone());
             let mut client = self.client(self.lane)?;
-            let input = match is_log {
-                true => commits::merged::<M, _>(input).left_stream(),
-                false => input.right_stream(),
-            };
             let requests = stream::once(std::future::ready(first))
-                .chain(input)
-                .take_while(move |request| std::future::ready(is_served(request)))
+                .chain(commits::merged::<M, _>(input))
+                .take_while(move |next| {
+                    std::future::ready(is_served(next) && !silence.covers(term))
+                })
                 .map(|request| codec::append_to_wire::<M>(&request));
             let request = self.request(requests);
-            let deadline = option.soft_ttl().max(OPEN_TIMEOUT);
-            let answer = within::<M, _>(deadline, client.stream_append(request)).await?;
+            let answer = within::<M, _>(CALL_TIMEOUT, client.stream_append(request)).await?;
             let results = self.open(answer)?.map(|answer| {
                 let answer = answer.map_err(|status| unreachable(&status))?;
                 decoded::<M, _>(codec::appended_from_wire::<M>(answer))
@@ -305,7 +355,10 @@ impl<M: Machine> NetVote<Types<M>> for Connection<M> {
         request: VoteRequest<Types<M>>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types<M>>, Failure<M>> {
-        self.ask_vote(&request, option.soft_ttl(), true).await
+        // As a task, so that a link too slow for any election is still measured.
+        let (peer, deadline) = (self.detached(), option.soft_ttl());
+        let asking = tokio::spawn(async move { peer.ask_vote(&request, deadline, true).await });
+        asking.await.map_err(|error| unreachable(&error))?
     }
 }
 
@@ -317,7 +370,8 @@ impl<M: Machine> NetTransferLeader<Types<M>> for Connection<M> {
     ) -> Result<TransferLeaderResponse<Types<M>>, Failure<M>> {
         let mut client = self.client(Lane::Control)?;
         let request = self.request(codec::transfer_to_wire::<M>(&request));
-        let answer = within::<M, _>(option.soft_ttl(), client.transfer_leader(request)).await?;
+        let deadline = option.soft_ttl().max(CALL_TIMEOUT);
+        let answer = within::<M, _>(deadline, client.transfer_leader(request)).await?;
         decoded::<M, _>(codec::transferred_from_wire::<M>(self.open(answer)?))
     }
 }
@@ -338,10 +392,11 @@ impl<M: Machine> NetSnapshot<Types<M>> for Connection<M> {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types<M>>, StreamingError<Types<M>>> {
+        self.expect_no_silence(vote.leader_id().term())?;
         let mut client = self.client(Lane::Bulk)?;
         let head = self.request(snapshot.snapshot.head.to_wire());
         // A peer of an older program cannot say, and gets all of it.
-        let reached = within::<M, _>(OPEN_TIMEOUT, client.snapshot_offset(head)).await;
+        let reached = within::<M, _>(CALL_TIMEOUT, client.snapshot_offset(head)).await;
         let reached = reached.and_then(|answer| self.open(answer)).unwrap_or_default();
         let from = transfer::first_chunk(&snapshot.snapshot, &reached);
         let request = self.request(transfer::parts(&vote, snapshot.snapshot, from));

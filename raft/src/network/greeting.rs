@@ -1,7 +1,6 @@
 //! One question on a fresh connection: who is there? Must not know why it is asked.
 
 use std::io;
-use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use proto::holdfast::raft as wire;
@@ -10,11 +9,8 @@ use thiserror::Error;
 use tonic::transport::{Endpoint, Uri};
 use tonic::{Code, Request, Status};
 
-use super::Handshake;
+use super::{CALL_TIMEOUT, Handshake};
 use crate::env::{Network, Socket};
-
-/// Time for a whole greeting, the connection included.
-const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Why nobody answered as who was asked for.
 #[derive(Debug, Error)]
@@ -42,8 +38,8 @@ pub(crate) async fn meet(
             _ => Unmet::Silent(status.message().to_owned()),
         })
     };
-    let silent = |_| Unmet::Silent(format!("no answer within {PATIENCE:?}"));
-    tokio::time::timeout(PATIENCE, meeting).await.map_err(silent)?
+    let silent = |_| Unmet::Silent(format!("no answer within {CALL_TIMEOUT:?}"));
+    tokio::time::timeout(CALL_TIMEOUT, meeting).await.map_err(silent)?
 }
 
 /// Asks who is at the other end of a fresh connection.

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use proto::holdfast::raft as wire;
 use tonic::Status;
 
-use super::KEEPALIVE_TIMEOUT;
+use super::CALL_TIMEOUT;
 use super::client::Lane;
 use crate::machine::Machine;
 use crate::node::Node;
@@ -43,7 +43,7 @@ impl<M: Machine> Node<M> {
         let connection = self.inner.dialer.member(leader.0, Lane::Bulk)?;
         let mut client = connection.client(Lane::Bulk).map_err(io::Error::other)?;
         let request = connection.request(wire::Relayed { command: codec::pack(command).into() });
-        let answer = tokio::time::timeout(KEEPALIVE_TIMEOUT, client.relay(request)).await?;
+        let answer = tokio::time::timeout(CALL_TIMEOUT, client.relay(request)).await?;
         connection.open(answer).map(drop).map_err(io::Error::other)
     }
 

@@ -40,6 +40,22 @@ fn silent_leader_is_left_to_the_election_timeout() {
     assert_eq!((counts.found_dead, counts.fast_elections), (0, 0), "{counts:?}");
 }
 
+/// Nobody stands before the longest election timeout, and somebody within a third more.
+#[test]
+fn silent_leader_is_challenged_soon_after_the_election_timeout() {
+    for seed in 312..318 {
+        let mut world = World::new(seed);
+        let (leader, term) = world.settle();
+        world.write(leader, 0..5);
+        world.isolate(leader);
+        let cut = world.elapsed();
+        let is_later = |world: &World, id| world.status(id).unwrap().term > term;
+        world.until(Duration::from_secs(5), |world| (1..=3).find(|id| is_later(world, *id)));
+        let gap = world.elapsed() - cut;
+        assert!((550..850).contains(&gap.as_millis()), "seed {seed}: {gap:?}");
+    }
+}
+
 /// The leader's connections end, and then its address says nothing: its machine went down after
 /// it, or a proxy stands before it.
 #[test]

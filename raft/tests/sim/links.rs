@@ -83,6 +83,10 @@ fn links_that_become_slow_keep_their_leader() {
         world.run(5 * SECOND);
         assert_serves(&mut world, &format!("{millis} ms"));
         assert_eq!(world.leader(), Some(before), "{millis} ms");
+        for peer in world.status(before.0).unwrap().peers {
+            let measured = peer.round_trip.unwrap().as_millis();
+            assert!(measured.abs_diff(millis.into()) < 10, "{measured} ms instead of {millis}");
+        }
     }
 }
 
@@ -98,4 +102,17 @@ fn leaders_are_elected_over_slow_links() {
         world.run(10 * SECOND);
         assert_serves(&mut world, &format!("seed {seed}, after a failover"));
     }
+}
+
+#[test]
+fn link_too_slow_for_an_election_is_measured() {
+    let mut world = World::new(840);
+    let (old, _) = world.settle();
+    world.set_round_trip(Duration::from_millis(450));
+    world.kill(old);
+    world.run(10 * SECOND);
+    let survivor = (1..=SIZE).find(|id| *id != old).unwrap();
+    let peers = world.status(survivor).unwrap().peers;
+    let measured = peers.iter().find(|peer| peer.id.0 != old).unwrap().round_trip.unwrap();
+    assert!(measured.as_millis().abs_diff(450) < 10, "{measured:?}");
 }

@@ -1,0 +1,78 @@
+//! Which peers have confirmed this leader since a given moment, by their answers to heartbeats.
+//!
+//! The library's own record is no proof. It dates an answer on a stream of entries by the newest
+//! request that ends at the same entry, and it is given late answers to earlier heartbeats (see
+//! `heartbeats.rs`). Here an answer counts only for the request that it answers.
+//! Next: `acknowledged.rs`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tokio::sync::watch;
+
+/// A place in the order of heartbeats and reads. A clock could give two of them the same time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Moment(u64);
+
+#[derive(Debug, Default)]
+pub(crate) struct Confirmations {
+    moments: AtomicU64,
+    /// For each peer, the term and the start of the newest heartbeat that it has accepted.
+    newest: watch::Sender<BTreeMap<u64, (u64, Moment)>>,
+}
+
+impl Confirmations {
+    /// Later than every moment before it.
+    pub(crate) fn now(&self) -> Moment {
+        Moment(self.moments.fetch_add(1, Ordering::SeqCst))
+    }
+
+    /// `peer` has accepted a heartbeat of `term` that was sent after `began`.
+    pub(super) fn note(&self, peer: u64, term: u64, began: Moment) {
+        self.newest.send_modify(|newest| {
+            let known = newest.entry(peer).or_insert((term, began));
+            *known = (term, began).max(*known);
+        });
+    }
+
+    /// Waits until a majority of each set of voters has accepted a heartbeat of `term` that was
+    /// sent after `since`. The leader `me` counts without one.
+    pub(crate) async fn quorum(&self, me: u64, voters: &[BTreeSet<u64>], term: u64, since: Moment) {
+        let is_quorum = |newest: &BTreeMap<u64, (u64, Moment)>| {
+            let has_confirmed = |id: &&u64| {
+                **id == me || newest.get(*id).is_some_and(|(of, at)| *of == term && *at > since)
+            };
+            voters.iter().all(|set| set.iter().filter(has_confirmed).count() > set.len() / 2)
+        };
+        let mut newest = self.newest.subscribe();
+        drop(newest.wait_for(is_quorum).await.expect("the sender is borrowed here"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn only_later_heartbeats_of_the_term_count_in_each_set_of_voters() {
+        let confirmations = Confirmations::default();
+        let (before, read) = (confirmations.now(), confirmations.now());
+        let (old, new) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5]));
+        let passes = |voters: &[BTreeSet<u64>]| {
+            confirmations.quorum(1, voters, 7, read).now_or_never().is_some()
+        };
+        let (single, joint) = ([old.clone()], [old, new]);
+        assert!(passes(&[BTreeSet::from([1])]));
+        confirmations.note(2, 7, before);
+        confirmations.note(3, 6, confirmations.now());
+        confirmations.note(4, 7, confirmations.now());
+        assert!(!passes(&single));
+        confirmations.note(2, 7, confirmations.now());
+        confirmations.note(2, 7, before);
+        assert!(passes(&single) && !passes(&joint));
+        confirmations.note(5, 7, confirmations.now());
+        assert!(passes(&joint));
+    }
+}
