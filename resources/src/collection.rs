@@ -146,6 +146,22 @@ impl Resources {
         self.entry_of(resource).map(|held| &*held.resource)
     }
 
+    /// The entries that `touched` would merge into, with ranges and sets cut down to the numbers
+    /// and items that `touched` names. The cost does not grow with the size of those entries.
+    #[must_use]
+    pub fn overlap(&self, touched: &[Resource]) -> Self {
+        let mut overlap = Self::new();
+        for part in Self::from_iter(touched).held().map(|held| &*held.resource) {
+            let Some(held) = self.entry_of(part) else { continue };
+            let mut resource = Resource::clone(&held.resource);
+            if part.value.as_scalar().is_none() {
+                resource.value = part.value.subtract(&part.value.subtract(&resource.value));
+            }
+            overlap.add_counted(&resource, held.count, || Held::new(&resource, held.count));
+        }
+        overlap
+    }
+
     /// A volume by its name: the reservation role and the id.
     #[must_use]
     pub fn find_volume(&self, role: &Role, id: &VolumeId) -> Option<&Resource> {

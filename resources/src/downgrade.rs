@@ -55,11 +55,11 @@ fn set_value(form: &mut ResourceForm, value: &Value) {
     match value {
         Value::Scalar(scalar) => form.scalar = Some(ScalarForm { value: Some(scalar.to_f64()) }),
         Value::Ranges(ranges) => {
-            let pairs = ranges.as_slice().iter();
+            let pairs = ranges.iter();
             let range = pairs.map(|r| RangeForm { begin: Some(r.begin), end: Some(r.end) });
             form.ranges = Some(RangesForm { range: range.collect() });
         }
-        Value::Set(set) => form.set = Some(SetForm { item: set.0.iter().cloned().collect() }),
+        Value::Set(set) => form.set = Some(SetForm { item: set.iter().cloned().collect() }),
     }
 }
 

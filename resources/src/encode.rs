@@ -108,11 +108,11 @@ impl Encoder {
                 let bits = scalar.milli().cast_unsigned() ^ (1 << 63);
                 self.0.extend(bits.to_be_bytes());
             }
-            Value::Ranges(ranges) => self.list(ranges.as_slice(), |encoder, range| {
+            Value::Ranges(ranges) => self.list(ranges.iter(), |encoder, range| {
                 encoder.0.extend(range.begin.to_be_bytes());
                 encoder.0.extend(range.end.to_be_bytes());
             }),
-            Value::Set(set) => self.list(&*set.0, |encoder, item| encoder.text(item)),
+            Value::Set(set) => self.list(set.iter(), |encoder, item| encoder.text(item)),
         }
     }
 }

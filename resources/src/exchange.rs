@@ -2,6 +2,8 @@
 //! Computed beside the set and put into it at the end, so that a refusal leaves it as it was.
 //! Costs what the operation is long. What the steps are is in `conversion.rs`.
 
+use std::collections::BTreeMap;
+
 use crate::collection::Resources;
 use crate::conversion::{Conversion, Unconvertible};
 use crate::encode::Encoder;
@@ -133,18 +135,21 @@ impl Exchange {
     /// Quantities stay what they were, per name and physical origin: the check before the new
     /// value is swapped in.
     pub(crate) fn conserved(&self) -> Result<(), Unconvertible> {
-        let mut sums: Vec<Sums<'_>> = Vec::with_capacity(1);
+        // Each value is the sum before and the sum after.
+        let mut sums: BTreeMap<(&str, Option<&DiskSource>), [Option<Scalar>; 2]> = BTreeMap::new();
         for entry in &self.entries {
-            for (held, side) in [(&entry.before, Side::Before), (&entry.after, Side::After)] {
+            for (side, held) in [&entry.before, &entry.after].into_iter().enumerate() {
                 for resource in held.iter().flat_map(|held| held.objects()) {
-                    Sums::count(&mut sums, resource, side);
+                    let of = (resource.name.as_str(), resource.disk_source());
+                    let sum = &mut sums.entry(of).or_default()[side];
+                    *sum = Some(sum.unwrap_or_default().saturating_add(resource.value.quantity()));
                 }
             }
         }
-        let differs = |sums: &&Sums<'_>| sums.before != sums.after;
+        let changed = sums.iter().filter(|(_, [before, after])| before != after);
         // What was there before is named first.
-        match sums.iter().filter(differs).min_by_key(|sums| (sums.before.is_none(), sums.of)) {
-            Some(sums) => Err(Unconvertible::NotConserved { name: sums.of.0.to_owned() }),
+        match changed.min_by_key(|(of, [before, _])| (before.is_none(), **of)) {
+            Some(((name, _), _)) => Err(Unconvertible::NotConserved { name: (*name).to_owned() }),
             None => Ok(()),
         }
     }
@@ -175,34 +180,5 @@ impl Exchange {
                 after @ None => *after = Some(Held::new(resource, 1)),
             }
         }
-    }
-}
-
-/// How much there is of one thing.
-struct Sums<'a> {
-    of: (&'a str, Option<&'a DiskSource>),
-    before: Option<Scalar>,
-    after: Option<Scalar>,
-}
-
-#[derive(Clone, Copy)]
-enum Side {
-    Before,
-    After,
-}
-
-impl<'a> Sums<'a> {
-    /// There are few things, mostly one.
-    fn count(all: &mut Vec<Self>, resource: &'a Resource, side: Side) {
-        let of = (resource.name.as_str(), resource.disk_source());
-        let position = all.iter().position(|sums| sums.of == of).unwrap_or_else(|| {
-            all.push(Self { of, before: None, after: None });
-            all.len() - 1
-        });
-        let sum = match side {
-            Side::Before => &mut all[position].before,
-            Side::After => &mut all[position].after,
-        };
-        *sum = Some(sum.unwrap_or_default().saturating_add(resource.value.quantity()));
     }
 }

@@ -122,8 +122,8 @@ pub fn min_allocatable(
             }
             read.push(amounts(role, alternative)?);
         }
-        if let Some(own) = roles.iter().find(|own| own.as_str() == role) {
-            known.insert(own.clone(), read);
+        if let Some(own) = find_role(role, roles) {
+            known.insert(own, read);
         }
     }
     Ok(known)
@@ -162,8 +162,11 @@ pub fn own_role(
     roles: &BTreeSet<Role>,
     otherwise: impl FnOnce(String) -> InvalidFramework,
 ) -> Result<Role, InvalidFramework> {
-    let own = roles.iter().find(|role| role.as_str() == text);
-    own.cloned().ok_or_else(|| otherwise(text.to_owned()))
+    find_role(text, roles).ok_or_else(|| otherwise(text.to_owned()))
+}
+
+fn find_role(text: &str, roles: &BTreeSet<Role>) -> Option<Role> {
+    Role::parse(text).ok().filter(|role| roles.contains(role))
 }
 
 /// Whether frameworks may have these roles at all (`--roles`; `*` always).

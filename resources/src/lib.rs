@@ -1,11 +1,11 @@
 //! The shared vocabulary of Holdfast and its arithmetic. Pure: no clock, randomness, hash map,
 //! float arithmetic, lock, thread, `async` or I/O.
 //!
-//! Reading order: [`text`], [`id`], [`time`], [`role`], [`value`], `short.rs`, [`stack`],
-//! [`resource`] (text: `display.rs`), [`form`] (the three wire formats; in by `upgrade.rs`, out
-//! by `downgrade.rs`, leniency in `lenient.rs`), [`opaque`], [`framework`], [`task`],
-//! [`status_view`], [`task_head`], [`kill_policy`], [`operation`], [`validate`] (the rules:
-//! `rules.rs`, [`framework_rules`], [`task_rules`], [`capability`]; quotes in messages:
+//! Reading order: [`text`], [`id`], [`time`], [`role`], [`value`] (`ranges.rs`, `items.rs`),
+//! `short.rs`, [`stack`], [`resource`] (text: `display.rs`), [`form`] (the three wire formats; in
+//! by `upgrade.rs`, out by `downgrade.rs`, leniency in `lenient.rs`), [`opaque`], [`framework`],
+//! [`task`], [`status_view`], [`task_head`], [`kill_policy`], [`operation`], [`validate`] (the
+//! rules: `rules.rs`, [`framework_rules`], [`task_rules`], [`capability`]; quotes in messages:
 //! [`brief`]), [`collection`] (key: `identity.rs`, `encode.rs`; hash: [`digest`]), [`trie`] and
 //! [`persistent`] (the trees that all stands in), [`conversion`] (entries: `exchange.rs`),
 //! [`earlier`], [`conflict`], [`stable`] (names of reservations and volumes), [`lease`], [`parse`],
@@ -36,6 +36,7 @@ pub mod framework;
 pub mod framework_rules;
 pub mod id;
 mod identity;
+mod items;
 pub mod kill_policy;
 pub mod lease;
 mod lenient;
@@ -48,6 +49,7 @@ pub mod parse;
 pub mod persistent;
 pub mod quantity;
 pub mod quota;
+mod ranges;
 pub mod resource;
 pub mod role;
 mod rules;

@@ -98,6 +98,15 @@ impl MachineId {
         let is_there = |ip: Ipv4Addr| host.parse().is_ok_and(|host: Ipv4Addr| host == ip);
         self.hostname.as_ref().is_none_or(is_named) && self.ip.is_none_or(is_there)
     }
+
+    /// The ids for which [`Self::has`] is true of this agent, in ascending order. Looking these up
+    /// in a set replaces a scan of all scheduled machines.
+    pub fn of_agent(hostname: &str, host: &str) -> impl Iterator<Item = Self> + use<> {
+        let (hostname, ip) = (Some(hostname.to_lowercase()), host.parse().ok());
+        let by_ip = ip.map(|_| Self { hostname: None, ip });
+        let by_both = ip.map(|_| Self { hostname: hostname.clone(), ip });
+        [by_ip, Some(Self { hostname, ip: None }), by_both].into_iter().flatten()
+    }
 }
 
 fn is_foreign(letter: char) -> bool {
@@ -166,6 +175,19 @@ mod tests {
             [(None, None), (Some(""), Some("")), (None, Some("::1")), (Some("a b"), None)]
         {
             assert!(MachineId::parse(hostname, ip).is_err(), "{hostname:?} {ip:?}");
+        }
+    }
+
+    #[test]
+    fn ids_of_an_agent_are_exactly_those_that_match_it() {
+        let names = [None, Some("web1"), Some("web2")];
+        let ips = [None, Some("10.0.0.1"), Some("10.0.0.2")];
+        let pairs = names.into_iter().flat_map(|name| ips.map(|ip| (name, ip)));
+        let all: BTreeSet<_> =
+            pairs.filter_map(|(name, ip)| MachineId::parse(name, ip).ok()).collect();
+        for host in ["10.0.0.1", "web1.example"] {
+            let matching: Vec<_> = all.iter().filter(|id| id.has("WEB1", host)).cloned().collect();
+            assert_eq!(MachineId::of_agent("WEB1", host).collect::<Vec<_>>(), matching);
         }
     }
 

@@ -220,7 +220,7 @@ fn item_form(item: &str, default_role: &Role) -> Result<ResourceForm, InvalidRes
             ValueKind::Scalar
         }
         ParsedValue::Ranges(ranges) => {
-            let pairs = ranges.as_slice().iter();
+            let pairs = ranges.iter();
             let range = pairs.map(|r| RangeForm { begin: Some(r.begin), end: Some(r.end) });
             form.ranges = Some(RangesForm { range: range.collect() });
             ValueKind::Ranges

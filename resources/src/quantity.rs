@@ -115,10 +115,13 @@ impl Quantities {
     }
     /// Subtracts; what would be negative vanishes.
     pub fn subtract(&mut self, other: &Self) {
-        self.0.retain(|name, amount| {
-            *amount = amount.saturating_sub(other.get(name));
-            amount.is_positive()
-        });
+        for (name, taken) in other.iter() {
+            let Some(amount) = self.0.get_mut(name) else { continue };
+            *amount = amount.saturating_sub(taken);
+            if !amount.is_positive() {
+                self.0.remove(name);
+            }
+        }
     }
     /// Whether there is at least as much of everything as in `other`.
     #[must_use]
@@ -178,8 +181,10 @@ impl Limits {
     }
     /// What is left of the limits, never below zero.
     pub fn subtract(&mut self, quantities: &Quantities) {
-        for (name, limit) in &mut self.0 {
-            *limit = limit.saturating_sub(quantities.get(name)).max(Scalar::ZERO);
+        for (name, taken) in quantities.iter() {
+            if let Some(limit) = self.0.get_mut(name) {
+                *limit = limit.saturating_sub(taken).max(Scalar::ZERO);
+            }
         }
     }
 }

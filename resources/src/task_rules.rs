@@ -12,7 +12,7 @@ use crate::resource::Resource;
 use crate::role::Role;
 use crate::rules;
 use crate::validate::InvalidOperation;
-use crate::value::{ItemSet, Ranges, Scalar, Value};
+use crate::value::{Ranges, Scalar, Value};
 
 /// Least `cpus` of the executor of a group.
 const GROUP_CPUS_MIN: Scalar = Scalar::from_milli(10);
@@ -183,7 +183,7 @@ fn disjoint<'a>(resources: impl IntoIterator<Item = &'a Resource>) -> Result<(),
                 }
                 *used = used.union(ranges);
             }
-            Value::Set(ItemSet(set)) => {
+            Value::Set(set) => {
                 let used = items.entry(&resource.name).or_default();
                 if let Some(item) = set.iter().find(|item| !used.insert(item)) {
                     return Err(twice(item.clone()));

@@ -1,11 +1,12 @@
 //! Values of resources: fixed-point scalars, ranges, sets (spec §1.3).
 //! Must not know what a value is an amount of. Next: `resource.rs`.
 
-use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
+pub use crate::items::ItemSet;
+pub use crate::ranges::{Range, Ranges};
 
 /// An amount in thousandths. All arithmetic is exact; `f64` exists only at the edges.
 #[derive(
@@ -100,142 +101,6 @@ impl fmt::Display for Scalar {
     }
 }
 
-/// An inclusive interval, `begin ≤ end`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Range {
-    /// First number.
-    pub begin: u64,
-    /// Last number.
-    pub end: u64,
-}
-
-/// Disjoint, coalesced intervals in ascending order. Copies share them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(from = "Vec<Range>", into = "Vec<Range>")]
-pub struct Ranges(Arc<Vec<Range>>);
-
-impl Ranges {
-    /// Sorts, and joins what overlaps or touches. Inverted intervals hold no number and vanish.
-    #[must_use]
-    pub fn from_unsorted(mut ranges: Vec<Range>) -> Self {
-        ranges.retain(|range| range.begin <= range.end);
-        ranges.sort_unstable();
-        let mut joined: Vec<Range> = Vec::with_capacity(ranges.len());
-        for range in ranges {
-            match joined.last_mut() {
-                // Saturating: the interval that ends at 2^64−1 has no next number.
-                Some(last) if range.begin <= last.end.saturating_add(1) => {
-                    last.end = last.end.max(range.end);
-                }
-                _ => joined.push(range),
-            }
-        }
-        Self(Arc::new(joined))
-    }
-    /// The intervals.
-    #[must_use]
-    pub fn as_slice(&self) -> &[Range] {
-        &self.0
-    }
-    /// Whether it holds no number.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-    /// How many numbers it holds; `u64::MAX` when there are more.
-    #[must_use]
-    pub fn count(&self) -> u64 {
-        let sizes = self.0.iter().map(|range| (range.end - range.begin).saturating_add(1));
-        sizes.fold(0, u64::saturating_add)
-    }
-    /// Whether every number of `other` is in it.
-    #[must_use]
-    pub fn contains(&self, other: &Self) -> bool {
-        other.0.iter().all(|wanted| {
-            let after = self.0.partition_point(|range| range.begin <= wanted.begin);
-            after.checked_sub(1).is_some_and(|at| wanted.end <= self.0[at].end)
-        })
-    }
-    /// All numbers of both.
-    #[must_use]
-    pub fn union(&self, other: &Self) -> Self {
-        Self::from_unsorted(self.0.iter().chain(other.as_slice()).copied().collect())
-    }
-    /// The numbers that are not in `other`.
-    #[must_use]
-    pub fn difference(&self, other: &Self) -> Self {
-        let mut left = Vec::with_capacity(self.0.len());
-        let mut cuts = other.0.iter().peekable();
-        for range in self.as_slice() {
-            let mut begin = Some(range.begin);
-            while let (Some(first), Some(cut)) = (begin, cuts.peek()) {
-                if cut.end < first {
-                    cuts.next();
-                    continue;
-                }
-                if cut.begin > range.end {
-                    break;
-                }
-                if cut.begin > first {
-                    left.push(Range { begin: first, end: cut.begin - 1 });
-                }
-                begin = cut.end.checked_add(1).filter(|next| *next <= range.end);
-            }
-            if let Some(begin) = begin {
-                left.push(Range { begin, end: range.end });
-            }
-        }
-        Self(Arc::new(left))
-    }
-}
-
-impl From<Vec<Range>> for Ranges {
-    fn from(ranges: Vec<Range>) -> Self {
-        Self::from_unsorted(ranges)
-    }
-}
-
-impl From<Ranges> for Vec<Range> {
-    fn from(ranges: Ranges) -> Self {
-        Arc::unwrap_or_clone(ranges.0)
-    }
-}
-
-/// `[100-200, 300-500]`.
-impl fmt::Display for Ranges {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("[")?;
-        for (at, range) in self.0.iter().enumerate() {
-            let comma = if at == 0 { "" } else { ", " };
-            write!(f, "{comma}{}-{}", range.begin, range.end)?;
-        }
-        f.write_str("]")
-    }
-}
-
-/// A set of items. Copies share them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct ItemSet(pub Arc<BTreeSet<String>>);
-
-impl From<BTreeSet<String>> for ItemSet {
-    fn from(items: BTreeSet<String>) -> Self {
-        Self(Arc::new(items))
-    }
-}
-
-/// `{sda, sdb}`.
-impl fmt::Display for ItemSet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("{")?;
-        for (at, item) in self.0.iter().enumerate() {
-            let comma = if at == 0 { "" } else { ", " };
-            write!(f, "{comma}{item}")?;
-        }
-        f.write_str("}")
-    }
-}
-
 /// The value of one resource: two words, whichever kind it is.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Value {
@@ -284,7 +149,7 @@ impl Value {
         match self {
             Self::Scalar(scalar) => !scalar.is_positive(),
             Self::Ranges(ranges) => ranges.is_empty(),
-            Self::Set(set) => set.0.is_empty(),
+            Self::Set(set) => set.is_empty(),
         }
     }
     /// Whether it is an amount below zero.
@@ -306,7 +171,7 @@ impl Value {
         let count = match self {
             Self::Scalar(scalar) => return *scalar,
             Self::Ranges(ranges) => ranges.count(),
-            Self::Set(set) => u64::try_from(set.0.len()).unwrap_or(u64::MAX),
+            Self::Set(set) => u64::try_from(set.len()).unwrap_or(u64::MAX),
         };
         Scalar::from_milli(i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(1000))
     }
@@ -317,7 +182,7 @@ impl Value {
         match (self, other) {
             (Self::Scalar(left), Self::Scalar(right)) => Self::Scalar(left.saturating_add(*right)),
             (Self::Ranges(left), Self::Ranges(right)) => Self::Ranges(left.union(right)),
-            (Self::Set(left), Self::Set(right)) => Self::Set((&*left.0 | &*right.0).into()),
+            (Self::Set(left), Self::Set(right)) => Self::Set(left.union(right)),
             (Self::Scalar(_) | Self::Ranges(_) | Self::Set(_), _) => self.clone(),
         }
     }
@@ -327,7 +192,7 @@ impl Value {
         match (self, other) {
             (Self::Scalar(left), Self::Scalar(right)) => Self::Scalar(left.saturating_sub(*right)),
             (Self::Ranges(left), Self::Ranges(right)) => Self::Ranges(left.difference(right)),
-            (Self::Set(left), Self::Set(right)) => Self::Set((&*left.0 - &*right.0).into()),
+            (Self::Set(left), Self::Set(right)) => Self::Set(left.difference(right)),
             (Self::Scalar(_) | Self::Ranges(_) | Self::Set(_), _) => self.clone(),
         }
     }
@@ -337,7 +202,7 @@ impl Value {
         match (self, other) {
             (Self::Scalar(left), Self::Scalar(right)) => left >= right,
             (Self::Ranges(left), Self::Ranges(right)) => left.contains(right),
-            (Self::Set(left), Self::Set(right)) => left.0.is_superset(&right.0),
+            (Self::Set(left), Self::Set(right)) => left.contains(right),
             (Self::Scalar(_) | Self::Ranges(_) | Self::Set(_), _) => false,
         }
     }
@@ -356,11 +221,6 @@ impl fmt::Display for Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn ranges(pairs: &[(u64, u64)]) -> Ranges {
-        let list = pairs.iter().map(|&(begin, end)| Range { begin, end });
-        Ranges::from_unsorted(list.collect())
-    }
 
     #[test]
     fn scalars_round_half_away_from_zero() {
@@ -382,26 +242,5 @@ mod tests {
         check(-9_007_199_254_740.992, Some("-9007199254740.992"));
         check(9_007_199_254_740.994, None);
         check(9e15, None);
-    }
-
-    #[test]
-    fn ranges_saturate_at_the_top() {
-        let top = ranges(&[(u64::MAX, u64::MAX), (0, u64::MAX - 1)]);
-        assert_eq!(top.as_slice(), [Range { begin: 0, end: u64::MAX }]);
-        assert_eq!(top.count(), u64::MAX);
-        assert!(top.difference(&top).is_empty());
-        assert_eq!(top.difference(&ranges(&[(5, u64::MAX)])), ranges(&[(0, 4)]));
-    }
-
-    #[test]
-    fn ranges_difference() {
-        #[track_caller]
-        fn check(left: &[(u64, u64)], right: &[(u64, u64)], expected: &[(u64, u64)]) {
-            assert_eq!(ranges(left).difference(&ranges(right)), ranges(expected));
-        }
-        check(&[(13, 18)], &[(15, 16)], &[(13, 14), (17, 18)]);
-        check(&[(1, 4), (8, 9)], &[(3, 8)], &[(1, 2), (9, 9)]);
-        check(&[(1, 10)], &[(2, 3), (5, 6), (9, 20)], &[(1, 1), (4, 4), (7, 8)]);
-        check(&[(1, 2)], &[], &[(1, 2)]);
     }
 }

@@ -92,8 +92,7 @@ pub fn to_wire(attribute: &Attribute) -> v1::Attribute {
         AttributeValue::Ranges(ranges) => {
             let range = |range: &Range| value::Range { begin: range.begin, end: range.end };
             wire.r#type = value::Type::Ranges.into();
-            wire.ranges =
-                Some(value::Ranges { range: ranges.as_slice().iter().map(range).collect() });
+            wire.ranges = Some(value::Ranges { range: ranges.iter().map(range).collect() });
         }
         AttributeValue::Text(text) => {
             wire.r#type = value::Type::Text.into();

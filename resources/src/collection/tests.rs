@@ -28,6 +28,15 @@ fn volume(role: &str, id: &str, path: &str) -> Resource {
 }
 
 #[test]
+fn overlap_keeps_only_the_touched_numbers_and_items() {
+    let parse = |text| crate::parse::resources_text(text, &Role::star()).unwrap();
+    let used = parse("cpus:3;mem:9;ports:[1-10,20-30];ids:[1-2];disks:{a,b,c}");
+    let touched = parse("cpus:1;gpus:1;ports:[8-21];ids:[5-6];disks:{c,d}");
+    let overlap = used.overlap(&touched.iter().cloned().collect::<Vec<_>>());
+    assert_eq!(overlap, parse("cpus:3;ports:[8-10,20-21];disks:{c}"));
+}
+
+#[test]
 fn the_first_mount_and_creator_stay() {
     let mut set = Resources::new();
     let first = Resource { shared: true, ..volume("ads", "v1", "first") };

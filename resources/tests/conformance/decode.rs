@@ -1,7 +1,5 @@
 //! How a case's JSON becomes values of the crate, and answers become JSON again.
 
-use std::sync::Arc;
-
 use resources::form::{ReservationForm, ResourceForm};
 use resources::message::{Attribute, AttributeValue};
 use resources::operation::Operation;
@@ -47,7 +45,7 @@ pub(crate) fn value_form(parsed: &ParsedValue) -> Value {
         ParsedValue::Scalar(number) => json!({"type": "SCALAR", "scalar": {"value": number}}),
         ParsedValue::Ranges(ranges) => json!({"type": "RANGES", "ranges": {"range": ranges}}),
         ParsedValue::Set(items) => {
-            let items = ItemSet(Arc::new(items.iter().cloned().collect()));
+            let items: ItemSet = items.iter().cloned().collect();
             json!({"type": "SET", "set": {"item": items}})
         }
         ParsedValue::Text(text) => json!({"type": "TEXT", "text": {"value": text}}),

@@ -234,14 +234,14 @@ proptest! {
         let text = ranges.to_string();
         prop_assert_eq!(parse::value(&text), Ok(ParsedValue::Ranges(ranges)));
         let text = items.to_string();
-        let items = items.0.iter().cloned().collect();
+        let items = items.iter().cloned().collect();
         prop_assert_eq!(parse::value(&text), Ok(ParsedValue::Set(items)));
     }
 
     #[test]
     fn ranges_are_sets_of_numbers(left in ranges(), right in ranges()) {
         let numbers = |r: &Ranges| -> Vec<u64> {
-            r.as_slice().iter().flat_map(|range| range.begin..=range.end).collect()
+            r.iter().flat_map(|range| range.begin..=range.end).collect()
         };
         let (some, cut) = (numbers(&left), numbers(&right));
         let rest: Vec<u64> = some.iter().copied().filter(|n| !cut.contains(n)).collect();

@@ -51,7 +51,7 @@ fn write_value(value: &Value, pen: &mut impl Pen) {
         Value::Ranges(ranges) => {
             pen.enumerator((2, "type"), named(value::Type::Ranges));
             pen.message((4, "ranges"), |pen| {
-                pen.list((1, "range"), ranges.as_slice(), |range, pen| {
+                pen.list((1, "range"), ranges.iter(), |range, pen| {
                     pen.number((1, "begin"), range.begin);
                     pen.number((2, "end"), range.end);
                 });
@@ -59,7 +59,7 @@ fn write_value(value: &Value, pen: &mut impl Pen) {
         }
         Value::Set(set) => {
             pen.enumerator((2, "type"), named(value::Type::Set));
-            pen.built((5, "set"), Some(&value::Set { item: set.0.iter().cloned().collect() }));
+            pen.built((5, "set"), Some(&value::Set { item: set.iter().cloned().collect() }));
         }
     }
 }
