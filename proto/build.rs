@@ -1,6 +1,6 @@
 //! Compiles every `.proto` below `proto/` without a protoc binary, and writes tables of their
-//! fields beside the generated code: the JSON codec and the checks of `required` run on them.
-//! Next: `build/tables.rs`.
+//! fields beside the generated code: the JSON codec, the request limits and the checks of
+//! `required` run on them. Next: `build/tables.rs`.
 
 #[path = "build/tables.rs"]
 mod tables;
@@ -35,7 +35,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
-    fs::write(out_dir.join("tables.rs"), tables::print(&pool))?;
+    fs::write(out_dir.join("tables.rs"), tables::print(&pool, &RARE))?;
 
     let mut config = prost_build::Config::new();
     // Rare and large: in line they would make every call and every resource as large.

@@ -4,6 +4,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+/// Parameters of one query string or form body.
+const PAIRS_MAX: usize = 1_024;
+
 /// Why a query string or form body cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidForm {
@@ -13,14 +16,24 @@ pub enum InvalidForm {
     /// The decoded bytes are no text.
     #[error("'{0}' is not UTF-8 after decoding")]
     Utf8(String),
+    /// More parameters than any endpoint takes.
+    #[error("found {0} parameters; the limit is {PAIRS_MAX}. Send only those the endpoint takes")]
+    TooMany(usize),
 }
 
 /// Keys and values of a query string. Of two values for a key the later one holds, as in Mesos.
 ///
 /// # Errors
-/// When an escape is none, or what it means is no text.
+/// When an escape is none, or what it means is no text, or there are too many parameters.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>, InvalidForm> {
-    pairs(text).collect()
+    match split(text).count() {
+        0..=PAIRS_MAX => pairs(text).collect(),
+        found => Err(InvalidForm::TooMany(found)),
+    }
+}
+
+fn split(text: &str) -> impl Iterator<Item = &str> {
+    text.split(['&', ';']).filter(|pair| !pair.is_empty())
 }
 
 /// Whether a query asks only for what would come of a call.
@@ -42,7 +55,7 @@ pub fn is_dry_run(query: &BTreeMap<String, String>) -> Result<bool, String> {
 
 /// Keys and values in their order, each as often as it comes.
 pub fn pairs(text: &str) -> impl Iterator<Item = Result<(String, String), InvalidForm>> {
-    text.split(['&', ';']).filter(|pair| !pair.is_empty()).map(|pair| {
+    split(text).map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         Ok((decode(key, Plus::Blank)?, decode(value, Plus::Blank)?))
     })
@@ -115,6 +128,13 @@ mod tests {
         assert_eq!(parse("a=%g1"), Err(InvalidForm::Escape("%g1".into())));
         assert_eq!(parse("a=1%2"), Err(InvalidForm::Escape("1%2".into())));
         assert_eq!(parse("a=%ff"), Err(InvalidForm::Utf8("%ff".into())));
+    }
+
+    #[test]
+    fn the_number_of_parameters_is_limited() {
+        let form = |count: usize| (0..count).map(|n| format!("k{n}&")).collect::<String>();
+        assert_eq!(parse(&form(PAIRS_MAX)).unwrap().len(), PAIRS_MAX);
+        assert_eq!(parse(&form(PAIRS_MAX + 1)), Err(InvalidForm::TooMany(PAIRS_MAX + 1)));
     }
 
     #[test]

@@ -15,7 +15,6 @@ use futures::Stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
 use hyper::body::{Body as _, Incoming};
-use prost::Message as _;
 use proto::holdfast::agent::AgentEnvelope;
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
 use resources::id::Principal;
@@ -141,7 +140,7 @@ struct Reader {
     inbound: Inbound,
     principal: Option<Principal>,
     authorizer: Authorizer,
-    /// Where the reason goes when the lists forbid the stream.
+    /// Where the reason goes when a message is forbidden or cannot be decoded.
     forbid: Option<oneshot::Sender<Status>>,
     _place: Place,
 }
@@ -151,9 +150,16 @@ impl Stream for Reader {
     type Item = Box<AgentMessage>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let message = ready!(self.poll_bytes(context)).and_then(understood);
-        let Some(Err(status)) = message.as_ref().map(|message| self.admits(message)) else {
-            return Poll::Ready(message);
+        let Some(bytes) = ready!(self.poll_bytes(context)) else { return Poll::Ready(None) };
+        let status = match bytes.and_then(proto::codec::decode).map(understood) {
+            Ok(message) => match message.as_ref().map(|message| self.admits(message)) {
+                Some(Err(status)) => status,
+                Some(Ok(())) | None => return Poll::Ready(message),
+            },
+            Err(status) => {
+                tracing::warn!(error = status.message(), "cannot decode an agent's message");
+                status
+            }
         };
         // The receiver is gone only when the stream is.
         drop(self.forbid.take().map(|forbid| forbid.send(status)));
@@ -163,10 +169,10 @@ impl Stream for Reader {
 
 impl Reader {
     /// The bytes of the next message; none when the stream has ended.
-    fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
+    fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
             if let Some(popped) = self.inbound.pop().transpose() {
-                return Poll::Ready(popped.map_err(broke).ok());
+                return Poll::Ready(Some(popped.map_err(Status::from)));
             }
             let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
             match frame.and_then(|frame| frame.map_err(broke).ok()?.into_data().ok()) {
@@ -187,8 +193,7 @@ impl Reader {
 
 /// What a message means. Skipping one would hide a gap: without a meaning the stream ends, and
 /// the agent starts over.
-fn understood(bytes: Bytes) -> Option<Box<AgentMessage>> {
-    let envelope = AgentEnvelope::decode(bytes).map_err(broke).ok()?;
+fn understood(envelope: AgentEnvelope) -> Option<Box<AgentMessage>> {
     let message = AgentMessage::try_from(envelope).map(Box::new);
     message.map_err(|error| tracing::warn!(%error, "an agent sent what has no meaning")).ok()
 }

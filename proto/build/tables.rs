@@ -1,14 +1,34 @@
-//! Prints what the JSON codec must know of each message as Rust. At run time the descriptors would
-//! take megabytes of every process, and milliseconds of its first call. Next:
-//! `../src/json/tables.rs`, which has the types.
+//! Prints what the JSON codec and the request limits must know of each message as Rust. At run time
+//! the descriptors would take megabytes of every process, and milliseconds of its first call.
+//! Next: `../src/json/tables.rs`, which has the types.
 
+use heck::{ToSnakeCase as _, ToUpperCamelCase as _};
 use protox::prost_reflect::prost_types::{FieldDescriptorProto, FieldOptions};
 use protox::prost_reflect::{
     DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor,
 };
 
-/// The packages that are ever JSON.
-const PACKAGES: &str = "mesos.v1";
+/// Fields and message types that count against a `Limit`. Other lists count as `OtherEntries`.
+const LIMITS: &[(&str, &str)] = &[
+    ("mesos.v1.Resource", "Resources"),
+    ("mesos.v1.Value.Range", "RangesAndItems"),
+    ("mesos.v1.Value.Set.item", "RangesAndItems"),
+    ("mesos.v1.Offer.Operation", "Operations"),
+    ("mesos.v1.TaskInfo", "Tasks"),
+    ("mesos.v1.scheduler.Call.Accept.offer_ids", "AcceptedOffers"),
+    ("mesos.v1.FrameworkInfo.roles", "Roles"),
+    ("mesos.v1.WeightInfo", "Roles"),
+    ("mesos.v1.quota.QuotaConfig", "Roles"),
+    ("mesos.v1.MachineID", "Machines"),
+    ("mesos.v1.scheduler.AttributeConstraint", "Constraints"),
+    ("mesos.v1.scheduler.AttributeConstraint.Predicate.TextMatches", "Patterns"),
+    ("mesos.v1.scheduler.AttributeConstraint.Predicate.TextNotMatches", "Patterns"),
+    ("mesos.v1.scheduler.AttributeConstraint.Predicate.TextMatches.regex", "PatternBytes"),
+    ("mesos.v1.scheduler.AttributeConstraint.Predicate.TextNotMatches.regex", "PatternBytes"),
+];
+
+/// Estimated memory of a map entry, with its share of a B-tree node.
+const MAP_ENTRY_BYTES: usize = 128;
 
 /// Arrays that answers print although empty, as Mesos' own writers do (spec §1.10).
 const PRINTED_EMPTY: &[(&str, &[&str])] = &[
@@ -24,25 +44,25 @@ const PRINTED_EMPTY: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The messages and enums of [`PACKAGES`], each in its place.
-struct Scope {
+/// All messages and enums, each in its place.
+struct Scope<'a> {
+    /// Fields that the generated code keeps in a box.
+    boxed: &'a [&'a str],
     messages: Vec<MessageDescriptor>,
     enums: Vec<EnumDescriptor>,
 }
 
 /// An expression of the type `Tables`.
-pub(crate) fn print(pool: &DescriptorPool) -> String {
-    let mut scope = Scope {
-        messages: pool.all_messages().filter(|m| is_in_scope(m.package_name())).collect(),
-        enums: pool.all_enums().filter(|e| is_in_scope(e.package_name())).collect(),
-    };
+pub(crate) fn print(pool: &DescriptorPool, boxed: &[&str]) -> String {
+    let mut scope =
+        Scope { boxed, messages: pool.all_messages().collect(), enums: pool.all_enums().collect() };
     scope.messages.sort_by(|left, right| left.full_name().cmp(right.full_name()));
     let messages: String = scope.messages.iter().map(|message| scope.message(message)).collect();
     let enums: String = scope.enums.iter().map(enumeration).collect();
     format!("Tables {{ messages: &[\n{messages}], enums: &[\n{enums}] }}\n")
 }
 
-impl Scope {
+impl Scope<'_> {
     fn message(&self, message: &MessageDescriptor) -> String {
         let name = message.full_name();
         let mut fields: Vec<FieldDescriptor> = message.fields().collect();
@@ -67,11 +87,27 @@ impl Scope {
         let is_printed_empty = PRINTED_EMPTY.iter().any(|(message, fields)| {
             *message == field.parent_message().full_name() && fields.contains(&name)
         });
+        let (heap_bytes, limit) = (self.heap_bytes(field), limit(field));
         format!(
             "Field {{ number: {number}, name: {name:?}, key: {key:?}, kind: FieldKind::{kind}, \
              shape: Shape::{shape}, is_required: {is_required}, default: {default:?}, \
-             is_printed_empty: {is_printed_empty} }},\n"
+             is_printed_empty: {is_printed_empty}, heap_bytes: {heap_bytes}, limit: {limit} }},\n"
         )
+    }
+
+    /// An expression for the memory that each value of the field takes outside its message.
+    fn heap_bytes(&self, field: &FieldDescriptor) -> String {
+        let is_boxed = self.boxed.contains(&format!(".{}", field.full_name()).as_str());
+        match field.kind() {
+            _ if field.is_map() => MAP_ENTRY_BYTES.to_string(),
+            // prost also boxes a message that contains itself.
+            Kind::Message(it) if field.is_list() || is_boxed || it == *field.parent_message() => {
+                format!("size_of::<{}>()", rust_path(&it))
+            }
+            Kind::String | Kind::Bytes if field.is_list() => "size_of::<bytes::Bytes>()".into(),
+            _ if field.is_list() => "size_of::<u64>()".into(),
+            _ => "0".into(),
+        }
     }
 
     fn kind(&self, kind: &Kind) -> String {
@@ -86,7 +122,7 @@ impl Scope {
             Kind::Bytes => "Bytes".into(),
             Kind::Enum(it) => format!("Enum(EnumIndex({}))", place(&self.enums, it)),
             Kind::Message(it) => format!("Message(MessageIndex({}))", place(&self.messages, it)),
-            other => panic!("Mesos' messages have no field of type {other:?}"),
+            other => panic!("the tables support no field of type {other:?}"),
         }
     }
 }
@@ -98,11 +134,23 @@ fn enumeration(descriptor: &EnumDescriptor) -> String {
 }
 
 fn place<T: PartialEq>(all: &[T], one: &T) -> usize {
-    all.iter().position(|known| known == one).expect("Mesos' messages hold no others")
+    all.iter().position(|known| known == one).expect("the pool has every type that it uses")
 }
 
-fn is_in_scope(package: &str) -> bool {
-    package.strip_prefix(PACKAGES).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+/// An expression for the `Option<Limit>` of a field.
+fn limit(field: &FieldDescriptor) -> String {
+    let kind = field.kind();
+    let names = [Some(field.full_name()), kind.as_message().map(MessageDescriptor::full_name)];
+    let own = LIMITS.iter().find(|(name, _)| names.contains(&Some(name))).map(|(_, limit)| *limit);
+    let other = (field.is_list() || field.is_map()).then_some("OtherEntries");
+    own.or(other).map_or_else(|| "None".into(), |limit| format!("Some(Limit::{limit})"))
+}
+
+/// The path of the type that prost generates for a message.
+fn rust_path(message: &MessageDescriptor) -> String {
+    let parents = message.full_name().rsplit_once('.').map_or("", |(parents, _)| parents);
+    let modules: Vec<String> = parents.split('.').map(|part| part.to_snake_case()).collect();
+    format!("crate::{}::{}", modules.join("::"), message.name().to_upper_camel_case())
 }
 
 /// Deprecated fields print no default. Descriptors hold defaults as text: numbers and booleans

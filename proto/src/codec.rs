@@ -1,12 +1,17 @@
-//! The buffers of a gRPC stream. Most say little and stay open for long, and an emulator holds
-//! tens of thousands: buffers begin small and grow with what is said. Must not know any message.
-//! Next: `convert.rs`.
+//! The codec of every gRPC stream. It checks the memory that a message would take before decoding
+//! it. Buffers begin small and grow as needed, because most streams carry little, stay open for
+//! long, and an emulator holds tens of thousands. Next: `convert.rs`.
 
 use std::marker::PhantomData;
 
-use prost::Message;
-use tonic::codec::{BufferSettings, Codec};
-use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
+use bytes::{Buf as _, Bytes};
+use prost::{Message, Name};
+use tonic::Status;
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
+use tonic_prost::ProstEncoder;
+
+use crate::json::BinaryError;
+use crate::limits;
 
 /// Bytes that a stream has ready, each way; the library's own default is 8 KiB.
 const BUFFER_BYTES: usize = 256;
@@ -28,17 +33,47 @@ impl<T, U> Default for SmallBuffers<T, U> {
 impl<T, U> Codec for SmallBuffers<T, U>
 where
     T: Message + Send + 'static,
-    U: Message + Default + Send + 'static,
+    U: Message + Name + Default + Send + 'static,
 {
     type Encode = T;
     type Decode = U;
     type Encoder = ProstEncoder<T>;
-    type Decoder = ProstDecoder<U>;
+    type Decoder = CheckedDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstCodec::<T, U>::raw_encoder(BufferSettings::new(BUFFER_BYTES, JOINED_BYTES))
+        ProstEncoder::new(BufferSettings::new(BUFFER_BYTES, JOINED_BYTES))
     }
     fn decoder(&mut self) -> Self::Decoder {
-        ProstCodec::<T, U>::raw_decoder(BufferSettings::new(BUFFER_BYTES, JOINED_BYTES))
+        CheckedDecoder(PhantomData)
     }
+}
+
+/// Decodes the messages of a stream with [`decode`].
+#[derive(Debug)]
+pub struct CheckedDecoder<U>(PhantomData<U>);
+
+impl<U: Message + Name + Default> Decoder for CheckedDecoder<U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        decode(buffer.copy_to_bytes(buffer.remaining())).map(Some)
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(BUFFER_BYTES, JOINED_BYTES)
+    }
+}
+
+/// Decodes one gRPC message.
+///
+/// # Errors
+/// `RESOURCE_EXHAUSTED` if it would take too much memory; `INTERNAL`, as gRPC prescribes, if the
+/// bytes are not such a message.
+pub fn decode<M: Message + Name + Default>(wire: Bytes) -> Result<M, Status> {
+    let decoded = limits::check_memory::<M>(&wire).and_then(|()| Ok(M::decode(wire)?));
+    decoded.map_err(|error| match error {
+        BinaryError::Limit(exceeded) => Status::resource_exhausted(exceeded.to_string()),
+        BinaryError::Malformed(_) | BinaryError::Missing(_) => Status::internal(error.to_string()),
+    })
 }

@@ -10,27 +10,28 @@
 mod decode;
 mod encode;
 mod error;
+mod list;
 mod node;
 mod required;
 pub(crate) mod scalar;
-mod tables;
+pub(crate) mod tables;
 
 use bytes::Bytes;
 use prost::{Message, Name};
 
 pub use crate::json::error::{BinaryError, JsonError};
+pub use crate::json::list::ElementDecoder;
+pub use crate::json::node::{Node, parse};
 
 use crate::json::decode::Written;
 use crate::json::encode::{EmptyArrays, Encoder};
-use crate::json::tables::TABLES;
+use crate::json::tables::{MessageIndex, TABLES};
+use crate::limits;
 
 /// How deep messages may be nested in a JSON body.
 pub const DEPTH_MAX: usize = 64;
 
 /// Prints a message of a Mesos package as compact JSON.
-///
-/// # Panics
-/// For messages of other packages.
 #[must_use]
 pub fn encode<M: Message + Name>(message: &M) -> Vec<u8> {
     print(message, EmptyArrays::Omit)
@@ -38,9 +39,6 @@ pub fn encode<M: Message + Name>(message: &M) -> Vec<u8> {
 
 /// Prints the answer to a GET call of master or agent: as [`encode`], but the arrays at the top
 /// of its parts stand there even when empty (`"agents":[]`), in GET_STATE one level deeper too.
-///
-/// # Panics
-/// For messages of other packages.
 #[must_use]
 pub fn encode_response<M: Message + Name>(response: &M) -> Vec<u8> {
     print(response, EmptyArrays::PrintMarked)
@@ -57,13 +55,20 @@ fn print<M: Message + Name>(message: &M, arrays: EmptyArrays) -> Vec<u8> {
 /// Reads a JSON object as a message of a Mesos package.
 ///
 /// # Errors
-/// When it is no JSON, breaks a rule of spec §1.10, or lacks a required field at any depth.
-///
-/// # Panics
-/// For messages of other packages.
+/// When it is no JSON, breaks a rule of spec §1.10, lacks a required field at any depth, or
+/// exceeds one of the [`limits`].
 pub fn decode<M: Message + Name + Default>(json: &[u8]) -> Result<M, JsonError> {
     let index = TABLES.index_of::<M>();
-    let Written { wire, is_complete } = decode::to_wire(&TABLES, index, json)?;
+    let written = decode::to_wire(&TABLES, index, &parse(json)?, json.len())?;
+    if let Err(BinaryError::Limit(exceeded)) = limits::check(index, &written.wire, json.len()) {
+        return Err(exceeded.into());
+    }
+    build(index, written)
+}
+
+/// Builds the message from wire bytes that this codec wrote.
+fn build<M: Message + Default>(index: MessageIndex, written: Written) -> Result<M, JsonError> {
+    let Written { wire, is_complete } = written;
     if !is_complete {
         let missing = required::missing(&TABLES, index, &wire).expect("this codec wrote the bytes");
         if !missing.is_empty() {
@@ -77,13 +82,13 @@ pub fn decode<M: Message + Name + Default>(json: &[u8]) -> Result<M, JsonError> 
 /// fields for zero.
 ///
 /// # Errors
-/// When the bytes are no such message, or it lacks a required field at any depth.
-///
-/// # Panics
-/// For messages of other packages.
+/// When the bytes are no such message, or it lacks a required field at any depth, or exceeds one
+/// of the [`limits`].
 pub fn decode_binary<M: Message + Name + Default>(wire: &[u8]) -> Result<M, BinaryError> {
+    let index = TABLES.index_of::<M>();
+    limits::check(index, wire, wire.len())?;
     let message = M::decode(Bytes::copy_from_slice(wire))?;
-    let missing = required::missing(&TABLES, TABLES.index_of::<M>(), wire)?;
+    let missing = required::missing(&TABLES, index, wire)?;
     if !missing.is_empty() {
         return Err(BinaryError::Missing(missing));
     }

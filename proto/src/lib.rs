@@ -1,14 +1,15 @@
 //! Wire formats of Holdfast and of the Mesos v1 API. Must not know what a message leads to.
 //!
 //! Reading order: [`mesos`] and [`holdfast`] (generated from `proto/`), [`json`] (JSON ⇄ protobuf
-//! by descriptor, and the check of `required`), [`recordio`] (framing of streams), [`zk`]
-//! (ZooKeeper's client protocol), [`codec`] (buffers of gRPC streams), [`convert`] (the only code
-//! that turns wire messages into domain values).
+//! by descriptor, and the check of `required`), [`limits`] (what one request may contain),
+//! [`recordio`] (framing of streams), [`zk`] (ZooKeeper's client protocol), [`codec`] (gRPC
+//! streams), [`convert`] (the only code that turns wire messages into domain values).
 
 pub mod codec;
 pub mod convert;
 mod fields;
 pub mod json;
+pub mod limits;
 mod pen;
 pub mod recordio;
 pub mod zk;

@@ -42,6 +42,15 @@ pub(super) enum BadFrame {
     TooLong { bytes: usize },
 }
 
+impl From<BadFrame> for Status {
+    fn from(bad: BadFrame) -> Self {
+        match bad {
+            BadFrame::Compressed => Self::unimplemented(bad.to_string()),
+            BadFrame::TooLong { .. } => Self::resource_exhausted(bad.to_string()),
+        }
+    }
+}
+
 impl Inbound {
     /// Takes the next bytes of the stream.
     pub(super) fn push(&mut self, bytes: &[u8]) {

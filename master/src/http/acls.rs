@@ -18,6 +18,7 @@ use crate::leader::View;
 use crate::policy;
 use crate::state::Rule;
 use crate::state::acls::AclUpdate;
+use crate::state::limits::ACL_BYTES_MAX;
 
 /// The lists in force and where they come from.
 #[derive(Serialize)]
@@ -44,6 +45,14 @@ pub(super) fn show(app: &App, view: &View, incoming: &Incoming) -> Result<Respon
 /// PUT /api/v1/acls: the lists as JSON; `null` for those of each master's flags.
 pub(super) async fn write(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
     let body = incoming.bytes().await?;
+    // Checked before parsing, which takes many times the size of the text in memory.
+    if body.len() as u64 > ACL_BYTES_MAX {
+        return Err(Failure::OverLimit(format!(
+            "The access control lists have {} bytes; the limit is {ACL_BYTES_MAX}. Merge rules \
+             that name the same principals",
+            body.len()
+        )));
+    }
     let text = std::str::from_utf8(&body)
         .map_err(|_| Failure::bad_request("Expecting access control lists as JSON"))?;
     let acls = match text.trim() {

@@ -151,7 +151,8 @@ async fn serve(
                     Ok(None) => end = Some(None),
                     Err(status) => {
                         tracing::debug!(%status, "an operator's stream broke");
-                        return;
+                        // A client that is still there learns why, e.g. which limit it exceeded.
+                        end = Some(Some(status));
                     }
                 }
             }

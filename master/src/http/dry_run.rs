@@ -2,6 +2,7 @@
 //! numbers. Nothing is written. Must not decide anything. Next: `operator.rs`.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 
 use axum::response::Response;
 use resources::form::ResourceForm;
@@ -16,9 +17,14 @@ use crate::auth::Viewer;
 use crate::leader::{Consistency, ReadFailure, Request};
 use crate::state::State;
 use crate::state::amendment::Amendment;
+use crate::state::codec::encoded_bytes;
 use crate::state::command::CommandKind;
 use crate::state::dry_run::{AgentChange, FailedCheck};
 use crate::state::rules::Rule;
+
+/// The list of failing checks ends after this many bytes. Each check may quote a long list of the
+/// agent's ports, so the size of the request does not bound it.
+const FAILING_BYTES_MAX: u64 = 4 << 20;
 
 /// The body of the answer. Exactly one of its lists is empty, or both when nothing would change.
 #[derive(Serialize)]
@@ -27,6 +33,9 @@ struct Answer {
     would_be_accepted: bool,
     changes: Vec<Change>,
     failing: Vec<Failing>,
+    /// Further failing checks that did not fit into the answer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failing_omitted: Option<NonZeroUsize>,
 }
 
 /// What an agent would have instead of what it has.
@@ -79,15 +88,20 @@ pub(super) async fn answer(
         ReadFailure::Quarantined => Failure::Quarantined,
     })?;
     let viewer = app.viewer(incoming);
+    let (mut failed, mut failing, mut bytes) = (outcome.failing.into_iter(), Vec::new(), 0);
+    while bytes < FAILING_BYTES_MAX
+        && let Some(next) = failed.next()
+    {
+        let next = Failing::of(next, request, &viewer);
+        bytes += encoded_bytes(&next);
+        failing.push(next);
+    }
     let answer = Answer {
         dry_run: true,
-        would_be_accepted: outcome.failing.is_empty(),
+        would_be_accepted: failing.is_empty(),
         changes: outcome.changes.iter().map(|change| Change::of(change, &viewer)).collect(),
-        failing: outcome
-            .failing
-            .into_iter()
-            .map(|failed| Failing::of(failed, request, &viewer))
-            .collect(),
+        failing,
+        failing_omitted: NonZeroUsize::new(failed.len()),
     };
     match request {
         Request::Rule(ruling) if sees(&viewer, &ruling.rule) => {
@@ -120,6 +134,7 @@ pub(super) fn verdict(incoming: &Incoming, refusal: Option<&Failure>) -> Result<
         would_be_accepted: refusal.is_none(),
         changes: Vec::new(),
         failing: refusal.into_iter().map(Failing::from).collect(),
+        failing_omitted: None,
     };
     read::json(incoming, &answer)
 }
@@ -149,7 +164,13 @@ pub(super) fn command(
         _ => 0,
     };
     let changes = change.iter().map(|change| Change::of(change, &viewer)).collect();
-    let answer = Answer { dry_run: true, would_be_accepted: failing.is_empty(), changes, failing };
+    let answer = Answer {
+        dry_run: true,
+        would_be_accepted: failing.is_empty(),
+        changes,
+        failing,
+        failing_omitted: None,
+    };
     read::json(incoming, &CommandAnswer { answer, amendment, tasks })
 }
 

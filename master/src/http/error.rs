@@ -14,6 +14,7 @@ use axum::response::Response;
 use http::header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use proto::convert::InvalidWire;
+use proto::json::{BinaryError, JsonError};
 use raft::MembershipError;
 use resources::id::{AgentId, OperationId};
 
@@ -54,6 +55,8 @@ pub(crate) enum Failure {
     TooLarge {
         bytes_max: usize,
     },
+    /// A list in the request is over its limit; the text names both.
+    OverLimit(String),
     NotImplemented(String),
     Redirect {
         location: String,
@@ -120,6 +123,33 @@ impl Failure {
         Self::BadRequest { text: text.into(), index: Some(index) }
     }
 
+    /// A JSON body that cannot be decoded: 413 over a limit, otherwise 400 starting with `context`.
+    pub(crate) fn of_json(context: &str, error: JsonError) -> Self {
+        match error {
+            JsonError::Limit(exceeded) => Self::OverLimit(exceeded.to_string()),
+            error => Self::bad_request(format!("{context}: {error}")),
+        }
+    }
+
+    /// The same for a JSON array, with the position of the bad element if there is one.
+    pub(crate) fn of_json_list(context: &str, (index, error): (Option<usize>, JsonError)) -> Self {
+        match (index, error) {
+            (_, JsonError::Syntax(reason)) => Self::bad_request(format!("{context}: {reason}")),
+            (None, error) | (_, error @ JsonError::Limit(_)) => Self::of_json(context, error),
+            (Some(index), error) => {
+                Self::bad_element(format!("{context}: element {index}: {error}"), index)
+            }
+        }
+    }
+
+    /// The same for a protobuf body.
+    pub(crate) fn of_binary(context: &str, error: BinaryError) -> Self {
+        match error {
+            BinaryError::Limit(exceeded) => Self::OverLimit(exceeded.to_string()),
+            error => Self::bad_request(format!("{context}: {error}")),
+        }
+    }
+
     /// The status of the answer.
     pub(crate) fn status(&self) -> StatusCode {
         match self {
@@ -131,7 +161,7 @@ impl Failure {
             Self::MethodNotAllowed { .. } => StatusCode::METHOD_NOT_ALLOWED,
             Self::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
             Self::UnsupportedMediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            Self::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::TooLarge { .. } | Self::OverLimit(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::NotImplemented(_) => StatusCode::NOT_IMPLEMENTED,
             Self::Redirect { .. } => StatusCode::TEMPORARY_REDIRECT,
             Self::NoLeader | Self::Quarantined | Self::Overloaded { .. } => {
@@ -164,6 +194,7 @@ impl Failure {
             | Self::NotAcceptable
             | Self::UnsupportedMediaType
             | Self::TooLarge { .. }
+            | Self::OverLimit(_)
             | Self::NotImplemented(_)
             | Self::Redirect { .. }
             | Self::NoLeader
@@ -224,6 +255,7 @@ impl Failure {
             | Self::NotAcceptable
             | Self::UnsupportedMediaType
             | Self::TooLarge { .. }
+            | Self::OverLimit(_)
             | Self::NotImplemented(_)
             | Self::Refused(_)
             | Self::Members(_)

@@ -24,6 +24,8 @@ use super::{App, audit, dry_run, forced, permit, read, room};
 use crate::leader::{
     Accepted, Call, NotSettled, ProposeFailure, Refusal, Request, Transaction, TransactionAccepted,
 };
+use crate::state::codec::encoded_bytes;
+use crate::state::limits::COMMAND_BYTES_MAX;
 use crate::state::operations::{OperationState, name};
 
 /// Names the transaction that an answer is about.
@@ -173,6 +175,14 @@ async fn carry_out_all(
     operations: &[Asked],
 ) -> Result<Outcome<TransactionAccepted>, Failure> {
     permit::transaction(app, incoming, options.earnest, operations).await?;
+    // The leader would find this out only after trying every operation on its own thread.
+    let bytes = encoded_bytes(&(operations, &if_versions));
+    if bytes > COMMAND_BYTES_MAX {
+        return Err(Failure::OverLimit(format!(
+            "The transaction takes {bytes} bytes in the log; the limit is {COMMAND_BYTES_MAX}. \
+             Split it"
+        )));
+    }
     forced::check(app, incoming, operations).await?;
     room::check(app, operations.iter().map(|(_, operation)| operation))?;
     let transaction = || Transaction {

@@ -22,11 +22,14 @@ use super::permit::Asked;
 use super::{App, answers, extension, permit, room};
 use crate::auth::Viewer;
 use crate::leader::{Consistency, View};
+use crate::state::codec::encoded_bytes;
 use crate::state::explain::Explained;
 use crate::state::{Agent, AgentStatus, Rejection};
 
 /// Operations that are tried on each agent: enough for a reservation and the volumes on it.
 const OPERATIONS_MAX: usize = 16;
+/// Their encoded size. They are tried on every agent, and each finding may repeat them.
+const OPERATIONS_BYTES_MAX: u64 = 64 << 10;
 
 /// Answers the call.
 pub(super) async fn call(
@@ -71,6 +74,13 @@ fn wanted(operations: Vec<offer::Operation>) -> Result<Vec<Operation>, Failure> 
     }
     let operations = operations.into_iter().map(convert::operation::from_wire);
     let operations: Vec<Operation> = operations.collect::<Result<_, _>>()?;
+    let bytes = encoded_bytes(&operations);
+    if bytes > OPERATIONS_BYTES_MAX {
+        return Err(Failure::OverLimit(format!(
+            "The operations to explain take {bytes} bytes; the limit is {OPERATIONS_BYTES_MAX}. \
+             Try them on one agent with ?dry_run=true"
+        )));
+    }
     let is_wish =
         |wanted: &Operation| matches!(wanted, Operation::Reserve { .. } | Operation::Create { .. });
     match operations.iter().all(is_wish) {

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use edge::form;
 use proto::convert;
+use proto::json::ElementDecoder;
+use proto::limits::Limit;
 use proto::mesos::v1;
 use resources::id::AgentId;
 use resources::operation::Operation;
@@ -63,17 +65,12 @@ fn resources(
     key: &'static str,
 ) -> Result<Vec<Resource>, Failure> {
     let text = fields.get(key).ok_or_else(|| missing(key))?;
-    let malformed = |reason: String| {
-        format!("Error parsing '{key}' query parameter in the request body: {reason}")
-    };
-    let elements: Vec<serde_json::Value> = serde_json::from_str(text)
-        .map_err(|error| Failure::bad_request(malformed(error.to_string())))?;
-    let decode = |(index, element): (usize, &serde_json::Value)| {
-        proto::json::decode::<v1::Resource>(element.to_string().as_bytes()).map_err(|error| {
-            Failure::bad_element(malformed(format!("element {index}: {error}")), index)
-        })
-    };
-    let wire = elements.iter().enumerate().map(decode).collect::<Result<Vec<_>, _>>()?;
+    let wire = ElementDecoder::new(text.len())
+        .decode_list::<v1::Resource>(text.as_bytes(), Limit::Resources)
+        .map_err(|error| {
+            let context = format!("Error parsing '{key}' query parameter in the request body");
+            Failure::of_json_list(&context, error)
+        })?;
     Ok(convert::resource::list_from_wire(key, wire)?)
 }
 

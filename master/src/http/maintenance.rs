@@ -2,8 +2,12 @@
 //! `/machine/up`, and the calls that read and change the same (spec §5.2, §6.1). Must not decide
 //! what becomes of agents. Next: `transaction.rs`.
 
+use std::collections::BTreeMap;
+
 use axum::response::Response;
 use proto::convert::maintenance as convert;
+use proto::json::ElementDecoder;
+use proto::limits::Limit;
 use proto::mesos::v1;
 use proto::mesos::v1::allocator::{InverseOfferStatus, inverse_offer_status::Status};
 use proto::mesos::v1::maintenance::cluster_status::DrainingMachine;
@@ -37,23 +41,21 @@ pub(super) fn status(picture: &Picture<'_>, answers: &[InverseAnswer]) -> Cluste
         return ClusterStatus::default();
     }
     let maintenance = picture.view.state.maintenance();
+    let mut statuses: BTreeMap<MachineId, Vec<InverseOfferStatus>> = BTreeMap::new();
+    for answer in answers {
+        let Some(agent) = picture.view.state.agent(&answer.agent_id) else { continue };
+        for machine in MachineId::of_agent(&agent.info.hostname, &agent.info.host) {
+            statuses.entry(machine).or_default().push(said(answer));
+        }
+    }
     let draining = maintenance.draining().map(|(machine, _)| DrainingMachine {
         id: convert::machine_to_wire(machine),
-        statuses: answers
-            .iter()
-            .filter(|answer| is_about(picture, answer, machine))
-            .map(said)
-            .collect(),
+        statuses: statuses.remove(machine).unwrap_or_default(),
     });
     ClusterStatus {
         draining_machines: draining.collect(),
         down_machines: maintenance.down.iter().map(convert::machine_to_wire).collect(),
     }
-}
-
-fn is_about(picture: &Picture<'_>, answer: &InverseAnswer, machine: &MachineId) -> bool {
-    let agent = picture.view.state.agent(&answer.agent_id);
-    agent.is_some_and(|agent| machine.has(&agent.info.hostname, &agent.info.host))
 }
 
 fn said(answer: &InverseAnswer) -> InverseOfferStatus {
@@ -74,7 +76,7 @@ pub(super) async fn write_schedule(
 ) -> Result<Response, Failure> {
     let body = incoming.bytes().await?;
     let schedule: Schedule = proto::json::decode(&body).map_err(|error| {
-        Failure::bad_request(format!("Failed to convert JSON into Schedule protobuf: {error}"))
+        Failure::of_json("Failed to convert JSON into Schedule protobuf", error)
     })?;
     update(app, incoming, &schedule).await
 }
@@ -93,16 +95,11 @@ pub(super) async fn write_machines(
     way: Way,
 ) -> Result<Response, Failure> {
     let body = incoming.bytes().await?;
-    let malformed =
-        |reason: String| format!("Failed to convert JSON into a list of MachineID: {reason}");
-    let elements: Vec<serde_json::Value> = serde_json::from_slice(&body)
-        .map_err(|error| Failure::bad_request(malformed(error.to_string())))?;
-    let decode = |(index, element): (usize, &serde_json::Value)| {
-        proto::json::decode::<v1::MachineId>(element.to_string().as_bytes()).map_err(|error| {
-            Failure::bad_element(malformed(format!("element {index}: {error}")), index)
-        })
-    };
-    let machines = elements.iter().enumerate().map(decode).collect::<Result<Vec<_>, _>>()?;
+    let machines = ElementDecoder::new(body.len())
+        .decode_list::<v1::MachineId>(&body, Limit::Machines)
+        .map_err(|error| {
+            Failure::of_json_list("Failed to convert JSON into a list of MachineID", error)
+        })?;
     machine(app, incoming, &machines, way).await
 }
 

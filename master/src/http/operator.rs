@@ -192,12 +192,12 @@ pub(super) async fn decode(incoming: &mut Incoming) -> Result<(Type, Box<Call>),
     let media = negotiate::of_request(incoming.headers())?;
     let body = incoming.bytes().await?;
     let call: Box<Call> = match media {
-        Media::Json => proto::json::decode(&body).map(Box::new).map_err(|error| {
-            Failure::bad_request(format!("Failed to convert JSON into Call protobuf: {error}"))
-        }),
-        Media::Protobuf => proto::json::decode_binary(&body).map(Box::new).map_err(|error| {
-            Failure::bad_request(format!("Failed to parse body into Call protobuf: {error}"))
-        }),
+        Media::Json => proto::json::decode(&body)
+            .map(Box::new)
+            .map_err(|error| Failure::of_json("Failed to convert JSON into Call protobuf", error)),
+        Media::Protobuf => proto::json::decode_binary(&body)
+            .map(Box::new)
+            .map_err(|error| Failure::of_binary("Failed to parse body into Call protobuf", error)),
     }?;
     let kind = call.r#type.and_then(|number| Type::try_from(number).ok());
     match kind {

@@ -9,13 +9,14 @@ use resources::form::ResourceForm;
 use resources::id::{AgentId, FrameworkId, Principal};
 use resources::operation::Operation;
 use resources::resource::{Label, Resource};
+use resources::validate::LABELS_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::error::Failure;
 use super::incoming::Incoming;
 use super::options::{Earnest, Options};
-use super::selection::Selection;
+use super::selection::{Selection, too_many_labels};
 use super::{App, administer, read, rules, shapes};
 use crate::auth::{Action, Forbidden, Viewer};
 use crate::leader::{Consistency, Granted};
@@ -140,6 +141,7 @@ fn scope(body: &[u8]) -> Result<Scope, Failure> {
         Asked::Labels(labels) if labels.is_empty() => {
             Err(Failure::bad_request("Expecting a label: without any, everything would be purged"))
         }
+        Asked::Labels(labels) if labels.len() > LABELS_MAX => Err(too_many_labels(labels.len())),
         Asked::Labels(labels) => {
             let label =
                 |AskedLabel { key, value }| Label { key: key.into(), value: value.map(Into::into) };

@@ -2,6 +2,7 @@
 //! (spec §5.2, §5.5, §6.1). Must not decide whether there is enough. Next: `weights.rs`.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use axum::response::Response;
 use edge::form;
@@ -16,8 +17,12 @@ use super::error::Failure;
 use super::incoming::Incoming;
 use super::picture::Picture;
 use super::{App, rules};
+use crate::leader::Consistency;
 use crate::state::Rule;
 use crate::state::quota::{Prior, QuotaUpdate};
+
+/// Resource names in all quotas together. The allocator keeps a sum per role and name.
+const NAMES_MAX: usize = 256;
 
 /// The quotas that the reader may see.
 pub(super) fn status(picture: &Picture<'_>) -> QuotaStatus {
@@ -32,9 +37,8 @@ pub(super) async fn write(app: &App, incoming: &mut Incoming) -> Result<Response
         return remove(app, incoming, &role).await;
     }
     let body = incoming.bytes().await?;
-    let request: QuotaRequest = proto::json::decode(&body).map_err(|error| {
-        Failure::bad_request(format!("Failed to parse set quota request JSON: {error}"))
-    })?;
+    let request: QuotaRequest = proto::json::decode(&body)
+        .map_err(|error| Failure::of_json("Failed to parse set quota request JSON", error))?;
     set(app, incoming, request).await
 }
 
@@ -89,7 +93,34 @@ async fn change(app: &App, incoming: &Incoming, update: QuotaUpdate) -> Result<R
     rules::check_allowed(app, roles())?;
     let principal = incoming.principal.as_ref();
     let permitted = app.config.authorizer.quota(principal, roles());
+    if permitted.is_ok() {
+        // The leader has applied everything that it has answered.
+        let state = app.view(incoming, Consistency::Stale).await?.state;
+        check_names(state.quotas().map(|(_, quota)| quota), &update)?;
+    }
     rules::set(app, incoming, Rule::Quota(update), permitted).await
+}
+
+/// Refuses an update that adds resource names beyond the limit. One that adds none always passes.
+fn check_names<'a>(
+    in_force: impl Iterator<Item = &'a Quota>,
+    update: &'a QuotaUpdate,
+) -> Result<(), Failure> {
+    let names_of = |quota: &'a Quota| {
+        let limited = quota.limits.0.keys().map(String::as_str);
+        quota.guarantees.iter().map(|(name, _)| name).chain(limited)
+    };
+    let mut names: BTreeSet<&str> = in_force.flat_map(names_of).collect();
+    let before = names.len();
+    names.extend(update.configs.iter().flat_map(|config| names_of(&config.quota)));
+    if names.len() > NAMES_MAX.max(before) {
+        return Err(Failure::OverLimit(format!(
+            "Quotas would use {} resource names; the limit is {NAMES_MAX}. Remove the quotas on \
+             resources that are no longer used",
+            names.len()
+        )));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use edge::form;
 use http::HeaderValue;
 use http::header::LINK;
 use resources::resource::Label;
+use resources::validate::LABELS_MAX;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -71,7 +72,11 @@ impl Selection {
             Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
             None => (label.to_owned(), None),
         });
-        Ok(Self { labels: labels.collect(), fields, limit, after })
+        let labels: Vec<_> = labels.collect();
+        if labels.len() > LABELS_MAX {
+            return Err(too_many_labels(labels.len()));
+        }
+        Ok(Self { labels, fields, limit, after })
     }
 
     /// The text that a field must have, for lists that look at it before they make an entry.
@@ -124,6 +129,13 @@ impl Selection {
                 })
             })
     }
+}
+
+/// Each selecting label is compared with every reservation, and none has more labels than this.
+pub(super) fn too_many_labels(found: usize) -> Failure {
+    Failure::bad_request(format!(
+        "Found {found} labels to select by; the limit is {LABELS_MAX}. Name fewer labels"
+    ))
 }
 
 /// Where the page behind this place is.

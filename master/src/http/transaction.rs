@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::response::Response;
 use edge::media::Media;
 use proto::convert;
+use proto::json::{self, ElementDecoder, JsonError, Node};
+use proto::limits::Limit;
 use proto::mesos::v1::offer;
 use resources::id::AgentId;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use super::error::Failure;
 use super::incoming::Incoming;
@@ -26,8 +27,9 @@ use crate::state::transactions::TransactionId;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Body {
-    operations: Vec<Map<String, Value>>,
+struct Body<'a> {
+    #[serde(borrow)]
+    operations: Vec<Node<'a>>,
     #[serde(default)]
     if_versions: BTreeMap<String, u64>,
 }
@@ -50,12 +52,12 @@ pub(super) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response,
 type Decoded = (Vec<Asked>, BTreeMap<AgentId, u64>);
 
 fn decode(body: &[u8]) -> Result<Decoded, Failure> {
-    let body: Body = serde_json::from_slice(body).map_err(|error| {
-        Failure::bad_request(format!("Expecting {{\"operations\":[…]}}: {error}"))
-    })?;
+    let mut decoder = ElementDecoder::new(body.len());
+    let body: Body<'_> = json::parse(body)
+        .map_err(|error| Failure::of_json_list("Expecting {\"operations\":[…]}", (None, error)))?;
     check_count(body.operations.len())?;
-    let operations = body.operations.into_iter().enumerate().map(|(position, operation)| {
-        member(operation)
+    let operations = body.operations.iter().enumerate().map(|(position, operation)| {
+        member(&mut decoder, operation)
             .map_err(|failure| Failure::Member { position, failure: Box::new(failure) })
     });
     let versions = body.if_versions.into_iter().map(|(agent_id, version)| {
@@ -75,20 +77,28 @@ pub(super) fn check_count(count: usize) -> Result<(), Failure> {
     Ok(())
 }
 
-fn member(mut operation: Map<String, Value>) -> Result<Asked, Failure> {
-    let agent_id = match operation.remove("agent_id") {
-        Some(Value::String(agent_id)) => agent_id,
-        Some(Value::Object(mut id)) => match id.remove("value") {
-            Some(Value::String(agent_id)) if id.is_empty() => agent_id,
+fn member(decoder: &mut ElementDecoder, operation: &Node<'_>) -> Result<Asked, Failure> {
+    let Node::Object(members) = operation else {
+        return Err(Failure::bad_request(JsonError::NotObject.to_string()));
+    };
+    let agent_id = match members.iter().find(|(name, _)| name == "agent_id").map(|(_, id)| id) {
+        Some(Node::String(agent_id)) => agent_id,
+        Some(Node::Object(id)) => match &id[..] {
+            [(name, Node::String(agent_id))] if name == "value" => agent_id,
             _ => return Err(Failure::bad_request("Expecting 'agent_id' to be an id")),
         },
         Some(_) => return Err(Failure::bad_request("Expecting 'agent_id' to be an id")),
         None => return Err(Failure::bad_request("Expecting 'agent_id' to be present")),
     };
-    let agent_id = AgentId::parse(agent_id).map_err(|_| no_agent())?;
-    let text = Value::Object(operation).to_string();
-    let wire = proto::json::decode::<offer::Operation>(text.as_bytes())
-        .map_err(|error| Failure::bad_request(error.to_string()))?;
+    let agent_id = AgentId::parse(&**agent_id).map_err(|_| no_agent())?;
+    // `Offer.Operation` has no `agent_id`, so the decoder skips it.
+    let wire =
+        decoder.decode::<offer::Operation>(operation, Limit::Operations).map_err(|error| {
+            match error {
+                JsonError::Limit(exceeded) => Failure::OverLimit(exceeded.to_string()),
+                error => Failure::bad_request(error.to_string()),
+            }
+        })?;
     Ok((agent_id, convert::operation::from_wire(wire)?))
 }
 
@@ -167,7 +177,7 @@ pub(super) fn entry(
 #[cfg(test)]
 mod tests {
     use resources::operation::Operation;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

@@ -3,6 +3,8 @@
 
 use axum::response::Response;
 use proto::convert;
+use proto::json::ElementDecoder;
+use proto::limits::Limit;
 use proto::mesos::v1::WeightInfo;
 use serde::Serialize;
 
@@ -38,16 +40,10 @@ pub(super) fn read(picture: &Picture<'_>, incoming: &Incoming) -> Result<Respons
 /// PUT /weights.
 pub(super) async fn write(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
     let body = incoming.bytes().await?;
-    let malformed =
-        |reason: String| format!("Failed to parse update weights request JSON: {reason}");
-    let elements: Vec<serde_json::Value> = serde_json::from_slice(&body)
-        .map_err(|error| Failure::bad_request(malformed(error.to_string())))?;
-    let decode = |(index, element): (usize, &serde_json::Value)| {
-        proto::json::decode::<WeightInfo>(element.to_string().as_bytes()).map_err(|error| {
-            Failure::bad_element(malformed(format!("element {index}: {error}")), index)
-        })
-    };
-    let infos = elements.iter().enumerate().map(decode).collect::<Result<Vec<_>, _>>()?;
+    let infos =
+        ElementDecoder::new(body.len()).decode_list::<WeightInfo>(&body, Limit::Roles).map_err(
+            |error| Failure::of_json_list("Failed to parse update weights request JSON", error),
+        )?;
     update(app, incoming, &infos).await
 }
 

@@ -28,27 +28,22 @@ pub(super) struct Written {
     pub(super) is_complete: bool,
 }
 
-/// The wire form of the JSON object in `json`.
+/// The wire form of a JSON object, in a buffer that starts with `capacity` bytes.
 ///
 /// # Errors
 /// When it is no JSON object, or a member breaks a rule.
 pub(super) fn to_wire(
     tables: &Tables,
     index: MessageIndex,
-    json: &[u8],
+    value: &Node<'_>,
+    capacity: usize,
 ) -> Result<Written, JsonError> {
-    // One look at the whole text costs less than one at each string in it. What is no text is
-    // told where it stands.
-    let value = match std::str::from_utf8(json) {
-        Ok(text) => serde_json::from_str(text),
-        Err(_) => serde_json::from_slice(json),
-    };
-    let Node::Object(members) = value.map_err(|error| JsonError::Syntax(error.to_string()))? else {
+    let Node::Object(members) = value else {
         return Err(JsonError::NotObject);
     };
-    let (mut wire, is_complete) = (Vec::with_capacity(json.len()), Cell::new(true));
+    let (mut wire, is_complete) = (Vec::with_capacity(capacity), Cell::new(true));
     let decoder = Decoder { tables, is_complete: &is_complete, depth: 0 };
-    decoder.message(index, &members, &mut wire)?;
+    decoder.message(index, members, &mut wire)?;
     Ok(Written { wire, is_complete: is_complete.get() })
 }
 

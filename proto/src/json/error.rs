@@ -5,6 +5,7 @@ use prost::DecodeError;
 use thiserror::Error;
 
 use crate::json::DEPTH_MAX;
+use crate::limits::LimitExceeded;
 
 /// Why a JSON body is no message.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -66,6 +67,9 @@ pub enum JsonError {
     /// Required fields that are not set.
     #[error("Missing required fields: {}", .0.join(", "))]
     Missing(Vec<String>),
+    /// More than one request may contain.
+    #[error(transparent)]
+    Limit(#[from] LimitExceeded),
 }
 
 /// Why a binary body is no message.
@@ -80,4 +84,7 @@ pub enum BinaryError {
         .0.join(", ")
     )]
     Missing(Vec<String>),
+    /// More than one request may contain.
+    #[error(transparent)]
+    Limit(#[from] LimitExceeded),
 }

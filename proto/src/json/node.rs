@@ -8,15 +8,62 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Number;
 
-/// One value. Members of an object stand by name, each once: of two the later one holds.
+use crate::json::JsonError;
+use crate::limits::Limit;
+
+/// One JSON value.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Node<'a> {
+#[expect(missing_docs, reason = "the variants are JSON's types")]
+pub enum Node<'a> {
     Null,
     Bool(bool),
     Number(Number),
     String(Cow<'a, str>),
     Array(Vec<Node<'a>>),
+    /// Members sorted by name, each name once: of two, the later one is kept.
     Object(Vec<(Cow<'a, str>, Node<'a>)>),
+}
+
+/// Parses a JSON body into a [`Node`], or into a type that contains nodes.
+///
+/// # Errors
+/// When it is not JSON of that type, or has more than [`Limit::JsonValues`] values.
+pub fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, JsonError> {
+    // A value takes two bytes or more with its separator, so shorter bodies need no count.
+    if json.len() > 2 * Limit::JsonValues.max() {
+        Limit::JsonValues.check(count_values(json))?;
+    }
+    // Validating the whole text once is faster than validating each string in it. For invalid
+    // UTF-8 the slower parser reports the position.
+    let value = match std::str::from_utf8(json) {
+        Ok(text) => serde_json::from_str(text),
+        Err(_) => serde_json::from_slice(json),
+    };
+    value.map_err(|error| JsonError::Syntax(error.to_string()))
+}
+
+/// Counts the values of a JSON text without parsing it.
+fn count_values(json: &[u8]) -> usize {
+    let (mut values, mut previous) = (1, b' ');
+    let mut bytes = json.iter().copied();
+    while let Some(byte) = bytes.next() {
+        if byte.is_ascii_whitespace() {
+            continue;
+        }
+        // Every value but the outermost starts after a comma or an opening bracket.
+        if matches!(previous, b',' | b'[' | b'{') && !matches!(byte, b']' | b'}') {
+            values += 1;
+        }
+        if byte == b'"' {
+            while let Some(byte) = bytes.next().filter(|byte| *byte != b'"') {
+                if byte == b'\\' {
+                    bytes.next();
+                }
+            }
+        }
+        previous = byte;
+    }
+    values
 }
 
 impl Node<'_> {
@@ -32,9 +79,10 @@ impl Node<'_> {
     }
 }
 
-impl<'de> Deserialize<'de> for Node<'de> {
+impl<'de: 'a, 'a> Deserialize<'de> for Node<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(NodeVisitor)
+        let node: Node<'de> = deserializer.deserialize_any(NodeVisitor)?;
+        Ok(node)
     }
 }
 
@@ -70,21 +118,15 @@ impl<'de> Visitor<'de> for NodeVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Node<'de>, A::Error> {
-        let mut array = Vec::new();
-        while let Some(item) = items.next_element()? {
-            array.push(item);
-        }
-        Ok(Node::Array(array))
+        collect(|| items.next_element()).map(Node::Array)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Node<'de>, A::Error> {
-        let mut members: Vec<(Cow<'de, str>, Node<'de>)> = Vec::new();
-        let mut is_sorted = true;
-        while let Some((Key(name), value)) = entries.next_entry()? {
-            is_sorted &= members.last().is_none_or(|(last, _)| *last < name);
-            members.push((name, value));
-        }
-        if !is_sorted {
+        let mut members: Vec<(Cow<'de, str>, Node<'de>)> = collect(|| {
+            let entry = entries.next_entry();
+            entry.map(|entry| entry.map(|(Key(name), value)| (name, value)))
+        })?;
+        if !members.is_sorted_by(|(one, _), (next, _)| one < next) {
             // Stable and from behind, so that the later of two comes first and stays.
             members.reverse();
             members.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -92,6 +134,19 @@ impl<'de> Visitor<'de> for NodeVisitor {
         }
         Ok(Node::Object(members))
     }
+}
+
+/// Collects elements. A lone one gets an exact allocation: `Vec` would reserve room for four, and
+/// most objects in Mesos' messages have one member.
+fn collect<T, E>(mut next: impl FnMut() -> Result<Option<T>, E>) -> Result<Vec<T>, E> {
+    let Some(first) = next()? else { return Ok(Vec::new()) };
+    let Some(second) = next()? else { return Ok(vec![first]) };
+    let mut all = Vec::with_capacity(4);
+    all.extend([first, second]);
+    while let Some(element) = next()? {
+        all.push(element);
+    }
+    Ok(all)
 }
 
 /// The name of a member.
@@ -170,6 +225,18 @@ mod tests {
             check(text.as_bytes());
         }
         check(b"\"\xff\"");
+    }
+
+    #[test]
+    fn values_are_counted_outside_strings_only() {
+        for (text, values) in [
+            ("1", 1),
+            ("[ ]", 1),
+            (r#"{"a": [1, 2, {}], "b": null}"#, 6),
+            (r#"["[,{", "\",\\", [[0]]]"#, 6),
+        ] {
+            assert_eq!(count_values(text.as_bytes()), values, "{text}");
+        }
     }
 
     proptest! {

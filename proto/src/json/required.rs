@@ -23,7 +23,7 @@ pub(super) fn missing(
         return Ok(Vec::new());
     }
     let mut check = Check { tables, missing: Vec::new() };
-    check.message(index, wire, "")?;
+    check.message(index, &[wire], "")?;
     Ok(check.missing)
 }
 
@@ -71,52 +71,58 @@ struct Check<'t> {
 }
 
 impl Check<'_> {
-    fn message(&mut self, index: MessageIndex, wire: &[u8], path: &str) -> Result<(), DecodeError> {
-        let fields = self.tables.message(index).fields;
-        let mut found: Vec<Vec<Raw<'_>>> = vec![Vec::new(); fields.len()];
-        for field in Fields(wire) {
-            let (number, raw) = field?;
-            if let Some(at) = self.tables.message(index).by_number(number) {
-                found[at].push(raw);
-            }
+    /// Checks a message that is given in `parts`: the wire format merges all occurrences of a
+    /// singular field. The parts are not joined, since that would copy them at every depth.
+    fn message(
+        &mut self,
+        index: MessageIndex,
+        parts: &[&[u8]],
+        path: &str,
+    ) -> Result<(), DecodeError> {
+        if self.missing.len() > NAMES_MAX {
+            return Ok(());
         }
-        for (field, values) in fields.iter().zip(&found) {
-            if field.is_required && !values.iter().any(|raw| is_set(self.tables, field, *raw)) {
+        let table = self.tables.message(index);
+        let mut is_present = vec![false; table.fields.len()];
+        let mut payloads: Vec<Vec<&[u8]>> = vec![Vec::new(); table.fields.len()];
+        for field in parts.iter().copied().flat_map(Fields) {
+            let (number, raw) = field?;
+            let Some(at) = table.by_number(number) else { continue };
+            let field = &table.fields[at];
+            if let (FieldKind::Message(_), Raw::Delimited(payload)) = (field.kind, raw) {
+                let is_empty_part = field.shape == Shape::One && payload.is_empty();
+                if !is_empty_part || payloads[at].is_empty() {
+                    payloads[at].push(payload);
+                }
+            }
+            is_present[at] |= is_set(self.tables, field, raw);
+        }
+        for (field, is_present) in table.fields.iter().zip(is_present) {
+            if field.is_required && !is_present {
                 self.note(path, field.name);
             }
         }
-        for (field, values) in fields.iter().zip(&found) {
+        for (field, payloads) in table.fields.iter().zip(&payloads) {
             if let FieldKind::Message(nested) = field.kind {
-                self.nested(field, nested, values, path)?;
+                self.nested(field, nested, payloads, path)?;
             }
         }
         Ok(())
     }
 
-    /// Occurrences of a single message are parts of it, as the wire format has it. A map entry
-    /// without a value holds an empty one: prost leaves values out that are all zero.
+    /// A map entry without a value holds an empty one: prost leaves values out that are all zero.
     fn nested(
         &mut self,
         field: &Field,
         index: MessageIndex,
-        values: &[Raw<'_>],
+        payloads: &[&[u8]],
         path: &str,
     ) -> Result<(), DecodeError> {
-        let mut payloads = values.iter().filter_map(|raw| match raw {
-            Raw::Delimited(payload) => Some(*payload),
-            Raw::Varint(_) | Raw::Fixed64(_) | Raw::Skipped => None,
-        });
-        match (field.shape, values.len()) {
-            (Shape::One, 0) => Ok(()),
-            (Shape::One, 1) => payloads.try_for_each(|payload| {
-                self.message(index, payload, &format!("{path}{}.", field.name))
-            }),
-            (Shape::One, _) => {
-                let whole = payloads.collect::<Vec<_>>().concat();
-                self.message(index, &whole, &format!("{path}{}.", field.name))
-            }
-            (Shape::List | Shape::Map, _) => payloads.enumerate().try_for_each(|(at, payload)| {
-                self.message(index, payload, &format!("{path}{}[{at}].", field.name))
+        match field.shape {
+            Shape::One if payloads.is_empty() => Ok(()),
+            Shape::One => self.message(index, payloads, &format!("{path}{}.", field.name)),
+            Shape::List | Shape::Map => payloads.chunks(1).enumerate().try_for_each(|(at, one)| {
+                self.message(index, one, &format!("{path}{}[{at}].", field.name))
             }),
         }
     }

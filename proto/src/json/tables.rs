@@ -3,51 +3,57 @@
 
 use prost::Name;
 
-/// The tables of all messages in Mesos' packages.
-pub(super) static TABLES: Tables = include!(concat!(env!("OUT_DIR"), "/tables.rs"));
+use crate::limits::Limit;
+
+/// The tables of all messages.
+pub(crate) static TABLES: Tables = include!(concat!(env!("OUT_DIR"), "/tables.rs"));
 
 /// Position of a message in [`Tables`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct MessageIndex(u16);
+pub(crate) struct MessageIndex(u16);
 
 /// Position of an enum in [`Tables`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct EnumIndex(u16);
+pub(crate) struct EnumIndex(u16);
 
 /// All messages and enums.
-pub(super) struct Tables {
+pub(crate) struct Tables {
     /// By name.
     messages: &'static [MessageTable],
     enums: &'static [EnumTable],
 }
 
 /// One message.
-pub(super) struct MessageTable {
+pub(crate) struct MessageTable {
     name: &'static str,
     /// By number.
-    pub(super) fields: &'static [Field],
+    pub(crate) fields: &'static [Field],
     /// The required ones as bits, by their position; none where one has no bit.
-    pub(super) required: Option<u128>,
+    pub(crate) required: Option<u128>,
 }
 
 /// One field.
-pub(super) struct Field {
-    pub(super) number: u32,
-    pub(super) name: &'static str,
+pub(crate) struct Field {
+    pub(crate) number: u32,
+    pub(crate) name: &'static str,
     /// `"name":`, as printed.
-    pub(super) key: &'static str,
-    pub(super) kind: FieldKind,
-    pub(super) shape: Shape,
-    pub(super) is_required: bool,
+    pub(crate) key: &'static str,
+    pub(crate) kind: FieldKind,
+    pub(crate) shape: Shape,
+    pub(crate) is_required: bool,
     /// JSON that stands for it when unset: its explicit default, unless deprecated.
-    pub(super) default: Option<&'static str>,
+    pub(crate) default: Option<&'static str>,
     /// Whether answers print it although empty.
-    pub(super) is_printed_empty: bool,
+    pub(crate) is_printed_empty: bool,
+    /// The memory that each value takes outside its message: a list element or a box.
+    pub(crate) heap_bytes: usize,
+    /// The limit that its values count against.
+    pub(crate) limit: Option<Limit>,
 }
 
 /// How many values a field has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(crate) enum Shape {
     One,
     List,
     Map,
@@ -55,7 +61,7 @@ pub(super) enum Shape {
 
 /// Types that occur in the packages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FieldKind {
+pub(crate) enum FieldKind {
     Double,
     Int32,
     Int64,
@@ -69,21 +75,21 @@ pub(super) enum FieldKind {
 }
 
 /// One enum: its numbers and their names.
-pub(super) struct EnumTable(&'static [(i32, &'static str)]);
+pub(crate) struct EnumTable(&'static [(i32, &'static str)]);
 
 impl Tables {
     /// Where the message stands.
-    pub(super) fn index_of<M: Name>(&self) -> MessageIndex {
+    pub(crate) fn index_of<M: Name>(&self) -> MessageIndex {
         let found = self.messages.binary_search_by_key(&&*M::full_name(), |table| table.name);
         let at = found.ok().and_then(|at| at.try_into().ok());
-        MessageIndex(at.expect("only messages of Mesos' packages are JSON"))
+        MessageIndex(at.expect("the tables have every generated message"))
     }
 
-    pub(super) fn message(&self, index: MessageIndex) -> &MessageTable {
+    pub(crate) fn message(&self, index: MessageIndex) -> &MessageTable {
         &self.messages[usize::from(index.0)]
     }
 
-    pub(super) fn enumeration(&self, index: EnumIndex) -> &EnumTable {
+    pub(crate) fn enumeration(&self, index: EnumIndex) -> &EnumTable {
         &self.enums[usize::from(index.0)]
     }
 }
@@ -91,27 +97,27 @@ impl Tables {
 impl MessageTable {
     /// The position in [`MessageTable::fields`]. Of the few names most differ in their length,
     /// so that a look at each costs less than a search.
-    pub(super) fn by_name(&self, name: &str) -> Option<usize> {
+    pub(crate) fn by_name(&self, name: &str) -> Option<usize> {
         self.fields.iter().position(|field| field.name == name)
     }
 
     /// The bit of a field in [`MessageTable::required`]; 0 for one beyond them.
-    pub(super) fn bit(at: usize) -> u128 {
+    pub(crate) fn bit(at: usize) -> u128 {
         u32::try_from(at).ok().and_then(|at| 1u128.checked_shl(at)).unwrap_or_default()
     }
 
     /// The position in [`MessageTable::fields`].
-    pub(super) fn by_number(&self, number: u32) -> Option<usize> {
+    pub(crate) fn by_number(&self, number: u32) -> Option<usize> {
         self.fields.binary_search_by_key(&number, |field| field.number).ok()
     }
 }
 
 impl EnumTable {
-    pub(super) fn number(&self, name: &str) -> Option<i32> {
+    pub(crate) fn number(&self, name: &str) -> Option<i32> {
         self.0.iter().find(|(_, known)| *known == name).map(|(number, _)| *number)
     }
 
-    pub(super) fn name(&self, number: i32) -> Option<&'static str> {
+    pub(crate) fn name(&self, number: i32) -> Option<&'static str> {
         self.0.iter().find(|(known, _)| *known == number).map(|(_, name)| *name)
     }
 }

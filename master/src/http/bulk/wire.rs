@@ -35,7 +35,7 @@ pub(super) fn options(call: &Call) -> Result<Options, Failure> {
 pub(super) fn asked(operation: Operation) -> Result<Asked, Failure> {
     let agent_id = agent_id(operation.agent_id)?;
     let wire = proto::json::decode_binary::<offer::Operation>(&operation.operation)
-        .map_err(|error| Failure::bad_request(format!("Malformed operation: {error}")))?;
+        .map_err(|error| Failure::of_binary("Malformed operation", error))?;
     Ok((agent_id, convert::operation::from_wire(wire)?))
 }
 

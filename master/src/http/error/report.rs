@@ -90,6 +90,7 @@ impl Failure {
             | Self::MethodNotAllowed { .. }
             | Self::NotAcceptable
             | Self::UnsupportedMediaType
+            | Self::OverLimit(_)
             | Self::NotImplemented(_)
             | Self::Redirect { .. }
             | Self::NoLeader

@@ -21,6 +21,7 @@ impl Failure {
             Self::BadRequest { text, .. }
             | Self::NotFound(text)
             | Self::Gone(text)
+            | Self::OverLimit(text)
             | Self::NotImplemented(text) => text.clone(),
             Self::Unauthenticated(_) => "401 Unauthorized.".to_owned(),
             Self::Forbidden(reason) => format!("403 Forbidden: {reason}"),
@@ -91,12 +92,12 @@ impl Failure {
             Self::MethodNotAllowed { .. } => "Use a method that Allow names",
             Self::NotAcceptable => "Accept application/json or application/x-protobuf",
             Self::UnsupportedMediaType => "Send application/json or application/x-protobuf",
-            Self::TooLarge { .. } => "Split the request",
+            Self::TooLarge { .. } | Self::OverLimit(_) => "Split the request",
             Self::NotImplemented(_) => "Use a version that serves it; nothing was done",
             Self::Redirect { .. } => "Ask the leader named by Location",
             Self::NoLeader => "Try again; the masters are electing a leader",
             Self::Quarantined => "Ask another master",
-            Self::DiskFull => "Make room on the masters' disks, or unreserve and destroy",
+            Self::DiskFull => "Make room on the masters' disks; until then only calls that free resources are accepted",
             Self::Overloaded { .. } => "Try again after Retry-After seconds",
             Self::OutcomeUnknown { operation_id: None } => {
                 "Look whether it was done, or ask again under the same Idempotency-Key"

@@ -19,12 +19,10 @@ pub(super) async fn decode(incoming: &mut Incoming) -> Result<(Type, Call), Fail
     let media = negotiate::of_request(incoming.headers())?;
     let body = incoming.bytes().await?;
     let call: Call = match media {
-        Media::Json => proto::json::decode(&body).map_err(|error| {
-            Failure::bad_request(format!("Failed to convert JSON into Call protobuf: {error}"))
-        }),
-        Media::Protobuf => proto::json::decode_binary(&body).map_err(|error| {
-            Failure::bad_request(format!("Failed to parse body into Call protobuf: {error}"))
-        }),
+        Media::Json => proto::json::decode(&body)
+            .map_err(|error| Failure::of_json("Failed to convert JSON into Call protobuf", error)),
+        Media::Protobuf => proto::json::decode_binary(&body)
+            .map_err(|error| Failure::of_binary("Failed to parse body into Call protobuf", error)),
     }?;
     match call.r#type.and_then(|number| Type::try_from(number).ok()) {
         Some(kind) => Ok((kind, call)),
