@@ -41,8 +41,11 @@ enum Entities {
     Any,
     None,
     Some(BTreeSet<String>),
-    /// Every role strictly below this one.
-    Below(String),
+    /// The `exact` roles, and every role strictly below one of `parents`.
+    Roles {
+        exact: BTreeSet<String>,
+        parents: BTreeSet<String>,
+    },
 }
 
 /// Why a text is no access control list.
@@ -147,16 +150,17 @@ impl Entities {
             // NONE matches everything, so that it can refuse it.
             Self::Any | Self::None => true,
             Self::Some(values) => asked.is_some_and(|asked| values.contains(asked)),
-            Self::Below(role) => asked
-                .and_then(|asked| asked.strip_prefix(role.as_str()))
-                .is_some_and(|rest| rest.starts_with('/')),
+            Self::Roles { exact, parents } => asked.is_some_and(|asked| {
+                let mut ancestors = asked.match_indices('/').map(|(at, _)| &asked[..at]);
+                exact.contains(asked) || ancestors.any(|ancestor| parents.contains(ancestor))
+            }),
         }
     }
 
     /// What it says to whoever it matches.
     const fn allows(&self) -> bool {
         match self {
-            Self::Any | Self::Some(_) | Self::Below(_) => true,
+            Self::Any | Self::Some(_) | Self::Roles { .. } => true,
             Self::None => false,
         }
     }
@@ -174,28 +178,20 @@ fn read(action: Action, list: &[Value]) -> Result<Vec<Rule>, InvalidAcls> {
         };
         let (subjects, objects) = (side("principals")?, side(object_key)?);
         check(action, index, &objects)?;
-        match objects {
-            Entities::Some(values) if action.object_kind() == ObjectKind::Roles => {
-                rules.extend(by_subtree(&subjects, values));
-            }
-            objects @ (Entities::Any | Entities::None | Entities::Some(_) | Entities::Below(_)) => {
-                rules.push(Rule { subjects, objects })
-            }
-        }
+        let objects =
+            if action.object_kind() == ObjectKind::Roles { roles(objects) } else { objects };
+        rules.push(Rule { subjects, objects });
     }
     Ok(rules)
 }
 
-/// A rule on several roles, with each subtree a rule of its own before the single roles.
-fn by_subtree(subjects: &Entities, roles: BTreeSet<String>) -> Vec<Rule> {
-    let (subtrees, single): (Vec<String>, Vec<String>) =
-        roles.into_iter().partition(|role| role.ends_with("/%"));
-    let subtrees = subtrees
-        .into_iter()
-        .map(|subtree| Entities::Below(subtree.trim_end_matches("/%").to_owned()));
-    let single = Entities::Some(single.into_iter().collect());
-    let rule = |objects| Rule { subjects: subjects.clone(), objects };
-    subtrees.chain([single]).map(rule).collect()
+/// Reads named objects as roles, where `parent/%` stands for the subtree below `parent`.
+fn roles(objects: Entities) -> Entities {
+    let Entities::Some(names) = objects else { return objects };
+    let (subtrees, exact): (BTreeSet<String>, BTreeSet<String>) =
+        names.into_iter().partition(|role| role.ends_with("/%"));
+    let parents = subtrees.iter().map(|subtree| subtree.trim_end_matches("/%").to_owned());
+    Entities::Roles { exact, parents: parents.collect() }
 }
 
 fn check(action: Action, index: usize, objects: &Entities) -> Result<(), InvalidAcls> {

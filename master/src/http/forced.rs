@@ -2,6 +2,8 @@
 //! still be somewhere, and nobody would know of it any more. It takes `?force=true`. Must not
 //! decide anything else. Next: `execute.rs`.
 
+use std::collections::BTreeSet;
+
 use resources::operation::Operation;
 
 use super::App;
@@ -30,7 +32,8 @@ pub(super) async fn check(app: &App, incoming: &Incoming, asked: &[Asked]) -> Re
     for (position, (agent_id, operation)) in asked.iter().enumerate() {
         let Operation::Destroy { volumes } = operation else { continue };
         let Some(agent) = state.agent(agent_id) else { continue };
-        let is_gone = |name| !agent.is_available(&name);
+        let unavailable: BTreeSet<_> = agent.unavailable.iter().filter_map(name_of).collect();
+        let is_gone = |name| unavailable.contains(&name);
         let Some(volume) = volumes.iter().find(|it| name_of(it).is_some_and(is_gone)) else {
             continue;
         };

@@ -50,6 +50,7 @@ impl Inverse {
     /// What was asked about these agents is void, with the answers. Gives what is still out.
     fn void(&mut self, agents: &[AgentId]) -> Vec<(FrameworkId, OfferId)> {
         self.agents = None;
+        let agents: BTreeSet<&AgentId> = agents.iter().collect();
         let is_meant = |key: &(AgentId, FrameworkId)| agents.contains(&key.0);
         self.answers.retain(|key, _| !is_meant(key));
         self.refused.retain(|key, _| !is_meant(key));
@@ -142,12 +143,12 @@ impl Core {
         now: Timestamp,
     ) {
         let at = self.wall(now);
-        for id in ids {
-            let mut out = self.inverse.out.iter();
-            let found = out.find(|((_, owner), outstanding)| {
-                outstanding.offer_id == *id && owner == framework_id
-            });
-            let Some(key) = found.map(|(key, _)| key.clone()) else { continue };
+        let ids: BTreeSet<&OfferId> = ids.iter().collect();
+        let answered = self.inverse.out.iter().filter(|((_, owner), outstanding)| {
+            owner == framework_id && ids.contains(&outstanding.offer_id)
+        });
+        let answered: Vec<_> = answered.map(|(key, _)| key.clone()).collect();
+        for key in answered {
             self.inverse.out.remove(&key);
             self.inverse.refused.insert(key.clone(), now + refuse);
             let (agent_id, framework_id) = key.clone();

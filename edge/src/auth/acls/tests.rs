@@ -18,6 +18,17 @@ fn check(acls: &str, action: Action, cases: &[(Option<&str>, Option<&str>, bool)
 }
 
 #[test]
+fn a_rule_on_many_subtrees_stores_its_principals_once() {
+    let names = |suffix| (0..300).map(|n| format!("n{n}{suffix}")).collect::<Vec<_>>();
+    let rule =
+        serde_json::json!({"principals": {"values": names("")}, "roles": {"values": names("/%")}});
+    let text = serde_json::json!({"permissive": false, "reserve_resources": [rule]}).to_string();
+    assert_eq!(Acls::parse(&text).unwrap().rules[&Action::ReserveResources].len(), 1);
+    let cases = [(Some("n7"), Some("n299/a/b"), true), (Some("n7"), Some("n299"), false)];
+    check(&text, Action::ReserveResources, &cases);
+}
+
+#[test]
 fn the_first_rule_that_matches_both_sides_decides() {
     let cases = [
         (Some("ops"), Some("x"), true),

@@ -94,8 +94,10 @@ impl Offers {
             let weight = state.weight(role).map(resources::weight::Weight::millionths);
             self.allocator.set_weight(role, weight);
         }
-        let is_active = |role: &Role| state.frameworks().any(|framework| is_in(framework, role));
-        if !roles.iter().any(is_active) {
+        let roles: BTreeSet<&Role> = roles.iter().collect();
+        let is_changed =
+            |own: &Role| roles.contains(own) || own.ancestors().any(|above| roles.contains(&above));
+        if !state.frameworks().flat_map(|framework| &framework.info.roles).any(is_changed) {
             return Vec::new();
         }
         let all: Vec<u64> = self.outstanding.keys().copied().collect();
@@ -134,6 +136,9 @@ impl Offers {
         kinds: &BTreeSet<String>,
         may_go: impl Fn(&mut Allocator, &Offer) -> bool,
     ) -> Option<u64> {
+        if kinds.is_empty() {
+            return None;
+        }
         let Self { outstanding, allocator, .. } = self;
         let found = outstanding.iter().find(|(_, outstanding)| {
             let offer = &outstanding.offer;
