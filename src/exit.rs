@@ -4,6 +4,8 @@
 
 use std::process::ExitCode;
 
+use crate::cli::escape;
+
 /// How a line begins that is a detail of a failure and stays a line of its own.
 pub(crate) const DETAIL: &str = "  ";
 
@@ -62,6 +64,7 @@ fn shown(text: &str) -> String {
     let message: Vec<&str> = message.into_iter().map(str::trim).collect();
     std::iter::once(message.join(" "))
         .chain(details.into_iter().map(str::to_owned))
+        .map(escape::line)
         .collect::<Vec<_>>()
         .join("\n")
 }
@@ -87,6 +90,7 @@ mod tests {
     #[test]
     fn one_line_and_details() {
         assert_eq!(shown("a\n b\n\nc"), "a b c");
+        assert_eq!(shown("a\rb\x1b[2J\n  c\x07"), "a\\rb\\u001b[2J\n  c\\u0007");
         assert_eq!(shown("a\n  wanted: x\n  next: y\n"), "a\n  wanted: x\n  next: y");
     }
 }

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use crossterm::cursor::MoveToColumn;
 use crossterm::terminal::{Clear, ClearType};
 
+use crate::cli::escape;
+
 /// How long something takes before it is told of.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// What every terminal has.
@@ -82,9 +84,9 @@ fn tell(mut text: String, said: &Receiver<String>) {
 fn line(text: &str, elapsed: Duration, columns: usize) -> String {
     let time = format!(" ({} s)", elapsed.as_secs());
     let room = columns.saturating_sub(time.len() + 1);
-    let text = text.lines().next().unwrap_or_default();
+    let text = escape::line(text.lines().next().unwrap_or_default());
     let text: String = match text.chars().count() <= room {
-        true => text.to_owned(),
+        true => text,
         false => text.chars().take(room.saturating_sub(1)).chain(['…']).collect(),
     };
     text + &time
@@ -135,6 +137,7 @@ mod tests {
         let line = |text, columns| line(text, Duration::from_millis(3_900), columns);
         assert_eq!(line("draining", 80), "draining (3 s)");
         assert_eq!(line("two\nlines", 80), "two (3 s)");
+        assert_eq!(line("a\x1b[2J", 80), r"a\u001b[2J (3 s)");
         assert_eq!(line("agent S0 drains", 14), "agent … (3 s)");
         assert!(line("agent S0 drains", 14).chars().count() < 15);
     }

@@ -3,10 +3,13 @@
 
 use std::io::{self, IsTerminal as _, Write};
 
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, Registry, fmt, reload};
 
+use crate::cli::escape;
 use crate::exit::Failure;
 use crate::progress::Above;
 
@@ -56,10 +59,18 @@ pub(crate) fn start(default: &str) -> Result<Filter, Failure> {
         ))
     })?;
     let (filter, handle) = reload::Layer::new(filter);
-    let lines = fmt::layer().with_writer(|| OneLine);
+    let lines = fmt::layer();
     let lines = match std::env::var(FORMAT_VARIABLE).unwrap_or_default().as_str() {
-        "" | "text" => lines.compact().with_ansi(io::stderr().is_terminal()).boxed(),
-        "json" => lines.json().flatten_event(true).with_span_list(false).boxed(),
+        "" | "text" => {
+            let lines = lines.compact().fmt_fields(EscapedFields).with_writer(|| Above);
+            lines.with_ansi(io::stderr().is_terminal()).boxed()
+        }
+        "json" => lines
+            .json()
+            .flatten_event(true)
+            .with_span_list(false)
+            .with_writer(|| EscapedJson)
+            .boxed(),
         other => {
             return Err(Failure::Usage(format!(
                 "environment variable {FORMAT_VARIABLE}: expected text or json, found '{other}'"
@@ -70,14 +81,24 @@ pub(crate) fn start(default: &str) -> Result<Filter, Failure> {
     Ok(Filter { handle, directives: directives.to_owned(), level: edge::verbosity::level() })
 }
 
-/// Takes one event at a time, and keeps it on one line: a line break in a client's label would
-/// begin a line that the client has written.
-struct OneLine;
+/// Formats the fields of events and spans with control characters escaped: a line break in a
+/// client's label would begin a line that the client has written.
+struct EscapedFields;
 
-impl Write for OneLine {
+impl<'w> FormatFields<'w> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'w>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        out.write_str(&escape::line(text))
+    }
+}
+
+/// Takes one event in JSON at a time, and escapes the control characters that JSON leaves raw.
+struct EscapedJson;
+
+impl Write for EscapedJson {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(event);
-        let line = text.trim_end_matches('\n').replace('\n', r"\n").replace('\r', r"\r") + "\n";
+        let line = escape::line(String::from_utf8_lossy(event).trim_end_matches('\n')) + "\n";
         Above.write_all(line.as_bytes()).map(|()| event.len())
     }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::client::Client;
 use super::listing::{Listing, View};
-use super::output::{Output, print, print_data, text};
+use super::output::{Output, print_data, print_line, text};
 use crate::exit::Failure;
 
 /// The commands of this noun.
@@ -148,18 +148,18 @@ fn report(
     } else {
         for (place, answer) in answers {
             match answer {
-                Err(error) => print(&format!("{place}: {error}\n"))?,
+                Err(error) => print_line(&format!("{place}: {error}"))?,
                 Ok(found) => {
                     for part in found.as_array().into_iter().flatten() {
                         let (first, last) = (&part["first"], &part["last"]);
                         let digest = text(&part["sha256"]);
-                        print(&format!("{place}: unbroken from {first} to {last}, {digest}\n"))?;
+                        print_line(&format!("{place}: unbroken from {first} to {last}, {digest}"))?;
                     }
                 }
             }
         }
         if let Some((at, true)) = common {
-            print(&format!("all that answered agree at entry {at}\n"))?;
+            print_line(&format!("all that answered agree at entry {at}"))?;
         }
     }
     if let Some((at, false)) = common {

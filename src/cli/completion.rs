@@ -8,8 +8,8 @@ use std::ffi::OsString;
 
 use clap_complete::{Shell, engine};
 
-use super::manual;
 use super::output::print;
+use super::{escape, manual};
 use crate::exit::Failure;
 
 /// The word behind `holdfast` with which the scripts ask; not for users.
@@ -44,7 +44,9 @@ pub(crate) fn complete(words: &[String]) -> Result<(), Failure> {
         let help = help.lines().next().unwrap_or_default();
         // Flags would bury the few words that are looked for, until one is begun.
         let is_wanted = typed.starts_with('-') || !value.starts_with('-');
-        is_wanted.then(|| format!("{value}\t{help}\n"))
+        // An escaped name would name nothing.
+        let is_wanted = is_wanted && !value.contains(escape::is_control);
+        is_wanted.then(|| format!("{value}\t{}\n", escape::line(help)))
     });
     print(&lines.collect::<String>())
 }

@@ -13,6 +13,7 @@ use reqwest::Response;
 use serde_json::{Value, json};
 
 use super::client::Client;
+use super::escape;
 use super::output::{Output, Reader, print_for};
 use crate::exit::Failure;
 
@@ -80,7 +81,7 @@ async fn follow(
             let text = match output {
                 Output::Json => format!("{event}\n"),
                 Output::Yaml => output.data(&event)?,
-                Output::Table | Output::Wide => format!("{}\n", line::of(&event)),
+                Output::Table | Output::Wide => format!("{}\n", escape::line(line::of(&event))),
             };
             if is_news && print_for(&text)? == Reader::Gone {
                 return Ok(Reader::Gone);

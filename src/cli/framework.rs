@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::client::Client;
 use super::listing::{Listing, View};
 use super::mutation::{Mutation, confirm};
-use super::output::{Output, print, print_data, text};
+use super::output::{Output, print, print_data, print_line, text};
 use super::{named, resource, table};
 use crate::exit::Failure;
 
@@ -118,7 +118,7 @@ async fn end(
     let state = if teardown.mutation.is_dry_run() { "would be removed" } else { "removed" };
     match output.is_data() {
         true => print_data(output, &json!({"framework_id": id, "state": state})),
-        false => print(&format!("framework {id} {state}, {tasks} tasks\n")),
+        false => print_line(&format!("framework {id} {state}, {tasks} tasks")),
     }
 }
 

@@ -16,6 +16,7 @@ use clap_complete::Shell;
 use crate::exit::Failure;
 use crate::flags::{self, Origins};
 
+pub(crate) mod escape;
 pub(crate) mod table;
 
 mod agent;

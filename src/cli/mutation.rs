@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::call::{Key, Mutating};
 use super::client::Client;
-use super::output::{Output, print, print_data};
-use super::{refusal, resource};
+use super::output::{Output, print, print_data, print_line};
+use super::{escape, refusal, resource};
 use crate::exit::{DETAIL, Failure};
 use crate::progress::Progress;
 
@@ -185,7 +185,7 @@ pub(super) fn show_dry_run(answer: &Value, output: Output) -> Result<(), Failure
         }
         for (sign, lines) in [('-', &answer["before"]), ('+', &answer["after"])] {
             for line in lines.as_array().into_iter().flatten().filter_map(Value::as_str) {
-                print(&format!("{sign} {line}\n"))?;
+                print_line(&format!("{sign} {line}"))?;
             }
         }
     }
@@ -214,11 +214,11 @@ fn status(check: &Value) -> u16 {
 }
 
 fn shown_change(change: &Value) -> Result<String, Failure> {
-    let agent = change["agent_id"].as_str().unwrap_or_default();
+    let agent = escape::line(change["agent_id"].as_str().unwrap_or_default());
     let mut text = format!("agent {agent}, version {}\n", change["resource_version"]);
     for (key, sign) in [("removed", '-'), ("added", '+')] {
         for form in change[key].as_array().into_iter().flatten() {
-            text = format!("{text}{DETAIL}{sign} {}\n", resource::read(form)?);
+            text = format!("{text}{DETAIL}{sign} {}\n", escape::line(resource::read(form)?));
         }
     }
     Ok(text)
@@ -229,7 +229,7 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::Usage("this cannot be undone: add --yes".to_owned()));
     }
-    eprint!("{question} [y/N] ");
+    eprint!("{} [y/N] ", escape::line(question));
     let mut answer = String::new();
     let read = io::stderr().flush().and_then(|()| io::stdin().read_line(&mut answer));
     match read {

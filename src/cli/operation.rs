@@ -9,7 +9,7 @@ use super::client::Client;
 use super::listing::{Listing, View};
 use super::output::{Output, print_data, text};
 use super::selection::Fields;
-use super::{mutation, table};
+use super::{escape, mutation, table};
 use crate::exit::Failure;
 use crate::progress::Progress;
 
@@ -157,7 +157,7 @@ fn show(operation: &Value, output: Output) -> Result<(), Failure> {
     }
     if let Some(members) = operation["operations"].as_array() {
         let id = text(&operation["transaction_id"]);
-        super::print(&format!("transaction {id}: {}\n\n", state(operation)))?;
+        super::print(&format!("transaction {}: {}\n\n", escape::line(id), state(operation)))?;
         return list(members).print(output);
     }
     let facts: Vec<[String; 2]> =

@@ -1,5 +1,5 @@
-//! The four forms of an answer, and standard output. The only place that prints there.
-//! Next: `listing.rs`.
+//! The four forms of an answer, and standard output. The only place that prints there, and
+//! it escapes control characters (`escape.rs`). Next: `listing.rs`.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -9,6 +9,7 @@ use anstream::{AutoStream, ColorChoice};
 use clap::ValueEnum;
 use serde_json::Value;
 
+use super::escape;
 use crate::exit::Failure;
 use crate::progress;
 
@@ -36,9 +37,12 @@ impl Output {
         match self {
             Self::Table | Self::Wide | Self::Json => Ok(format!("{value:#}\n")),
             // Begins a document: several may follow one another.
-            Self::Yaml => serde_saphyr::to_string(value)
-                .map(|text| format!("---\n{text}"))
-                .map_err(|error| Failure::Refused(format!("no YAML can be made of it: {error}"))),
+            Self::Yaml => match serde_saphyr::to_string(value) {
+                Ok(text) if escape::page(&text) == text => Ok(format!("---\n{text}")),
+                // An escape would change a bare YAML string. JSON is YAML too, and quotes them all.
+                Ok(_) => Ok(format!("---\n{value:#}\n")),
+                Err(error) => Err(Failure::Refused(format!("no YAML can be made of it: {error}"))),
+            },
         }
     }
 }
@@ -57,19 +61,25 @@ pub(crate) fn print_data(output: Output, value: &Value) -> Result<(), Failure> {
     print(&output.data(value)?)
 }
 
-/// The text without its colours where standard output is no terminal or `NO_COLOR` is set, and
-/// nobody asks for them by `CLICOLOR_FORCE`.
-pub(crate) fn toned(text: &str) -> Cow<'_, str> {
+/// The text with control characters escaped. It loses its colours where standard output is no
+/// terminal or `NO_COLOR` is set, and nobody asks for them by `CLICOLOR_FORCE`.
+pub(crate) fn printable(text: &str) -> Cow<'_, str> {
+    let text = escape::page(text);
     let has_colours = text.contains('\x1b');
     match AutoStream::choice(&io::stdout()) {
-        ColorChoice::Never if has_colours => strip_str(text).to_string().into(),
-        _ => text.into(),
+        ColorChoice::Never if has_colours => strip_str(&text).to_string().into(),
+        _ => text,
     }
 }
 
-/// Prints text to standard output. A reader that went away is no failure.
+/// Prints lines to standard output. A reader that went away is no failure.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
-    print_for(&toned(text)).map(drop)
+    print_for(text).map(drop)
+}
+
+/// Prints exactly one line, whatever the values in it hold.
+pub(crate) fn print_line(text: &str) -> Result<(), Failure> {
+    print(&(escape::line(text) + "\n"))
 }
 
 /// Whether somebody still reads.
@@ -79,8 +89,13 @@ pub(crate) enum Reader {
     Gone,
 }
 
-/// The same, for a command that goes on for as long as somebody reads.
+/// Prints lines for a command that goes on for as long as somebody reads.
 pub(crate) fn print_for(text: &str) -> Result<Reader, Failure> {
+    print_raw(&printable(text))
+}
+
+/// Prints text that is [`printable`] already, among this program's own terminal commands.
+pub(super) fn print_raw(text: &str) -> Result<Reader, Failure> {
     let write = || {
         let mut out = io::stdout().lock();
         out.write_all(text.as_bytes()).and_then(|()| out.flush())
@@ -118,6 +133,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn data_keeps_its_values_when_it_is_escaped() {
+        for text in ["a\x1b[39m\r\nb", "a\x7f\u{9b}\u{85}", "a\u{202e}b", "a\u{2028}b\n"] {
+            let value = json!({text: [text]});
+            let [json, yaml] = [Output::Json, Output::Yaml]
+                .map(|output| printable(&output.data(&value).unwrap()).into_owned());
+            assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), value);
+            assert_eq!(serde_saphyr::from_str::<Value>(&yaml).unwrap(), value);
+            assert!(!(json + &yaml).replace('\n', "").contains(escape::is_control), "{text:?}");
+        }
+    }
 
     #[test]
     fn yaml_says_the_same_as_json() {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::client::Client;
 use super::listing::{Listing, View};
 use super::mutation::{self, Mutation};
-use super::output::{Output, print, print_data, text};
+use super::output::{Output, print, print_data, print_line, text};
 use super::{call, framework, resource};
 use crate::exit::Failure;
 use crate::progress::Progress;
@@ -170,7 +170,7 @@ fn show(purge: &Value, output: Output) -> Result<(), Failure> {
     if left.rows.is_empty() {
         let mut agents = purge["agents"].as_array().into_iter().flatten();
         return agents
-            .try_for_each(|id| print(&format!("ordered, and waiting for {}\n", text(id))));
+            .try_for_each(|id| print_line(&format!("ordered, and waiting for {}", text(id))));
     }
     print("\n")?;
     left.print(output)

@@ -11,6 +11,7 @@ use master::recovery::{Report, Survivor};
 use resources::id::LogIndex;
 use serde_json::json;
 
+use super::escape;
 use super::mutation::confirm;
 use super::output::{Output, print, print_data};
 use crate::exit::{self, Failure};
@@ -109,13 +110,17 @@ fn text(report: &Report) -> String {
         report.agents.len(),
     );
     for left in &report.left_behind {
-        text = format!("{text}left behind: master {} at {}\n", left.id, left.peer);
+        text = format!("{text}left behind: master {} at {}\n", left.id, escape::line(&left.peer));
     }
     for skipped in &report.skipped {
-        text = format!("{text}left out: entry {}: {}\n", skipped.index, skipped.commands);
+        text = format!(
+            "{text}left out: entry {}: {}\n",
+            skipped.index,
+            escape::line(&skipped.commands)
+        );
     }
     for lost in &report.may_be_lost {
-        text = format!("{text}may be lost: {lost}\n");
+        text = format!("{text}may be lost: {}\n", escape::line(lost));
     }
     text
 }

@@ -5,6 +5,7 @@
 use reqwest::StatusCode;
 use serde_json::{Map, Value};
 
+use super::escape;
 use crate::exit::{DETAIL, Failure};
 
 /// Keys of the JSON form of an error that carry more than the message, with their labels.
@@ -36,9 +37,9 @@ pub(super) fn text(status: StatusCode, body: &[u8]) -> String {
         Ok(Value::Object(error)) => report(status.as_u16(), &error),
         Ok(_) | Err(_) => {
             let text = String::from_utf8_lossy(body);
-            let text = text.trim();
+            let text = one_line(&text);
             let reason = status.canonical_reason().unwrap_or_default();
-            format!("{} ({})", if text.is_empty() { reason } else { text }, status.as_u16())
+            format!("{} ({})", if text.is_empty() { reason } else { &text }, status.as_u16())
         }
     }
 }
@@ -46,11 +47,10 @@ pub(super) fn text(status: StatusCode, body: &[u8]) -> String {
 /// The JSON form of an error.
 pub(super) fn report(status: u16, error: &Map<String, Value>) -> String {
     let message = error.get("message").and_then(Value::as_str).unwrap_or("refused");
-    let message: Vec<&str> = message.lines().map(str::trim).collect();
-    let mut text = format!("{} ({status})", message.join(" "));
+    let mut text = format!("{} ({status})", one_line(message));
     for (key, label) in DETAILS {
         if let Some(detail) = error.get(key).and_then(detail) {
-            text = format!("{text}\n{DETAIL}{label}: {detail}");
+            text = format!("{text}\n{DETAIL}{label}: {}", escape::line(detail));
         }
     }
     text
@@ -65,6 +65,11 @@ pub(super) fn detail(value: &Value) -> Option<String> {
         other => other.to_string(),
     };
     (!text.is_empty()).then_some(text)
+}
+
+/// A server's message, none of whose lines can pass for a detail.
+fn one_line(message: &str) -> String {
+    escape::line(message.trim().lines().map(str::trim).collect::<Vec<_>>().join(" "))
 }
 
 #[cfg(test)]
@@ -89,6 +94,13 @@ mod tests {
             check(status, "x", Failure::Unknown(text(status)));
         }
         check(404, "", Failure::Refused("Not Found (404)".to_owned()));
+    }
+
+    #[test]
+    fn a_server_forges_no_detail() {
+        check(400, "a\x07\n  next: b", Failure::Refused(r"a\u0007 next: b (400)".to_owned()));
+        let body = r#"{"message": "a", "wanted": "b\n  next: c"}"#;
+        check(400, body, Failure::Refused("a (400)\n  wanted: b\\n  next: c".to_owned()));
     }
 
     #[test]

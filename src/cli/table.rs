@@ -4,7 +4,7 @@
 use comfy_table::{Cell, ContentArrangement, Table, presets};
 
 use super::output::Screen;
-use super::{named, tone};
+use super::{escape, named, tone};
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -23,8 +23,8 @@ where
         let cells = row.as_ref().iter().zip(headers).map(|(cell, header)| match cell.as_ref() {
             "" => Cell::new("-"),
             text => match tone::colour(header, text) {
-                Some(colour) => Cell::new(text).fg(colour),
-                None => Cell::new(text),
+                Some(colour) => Cell::new(escape::line(text)).fg(colour),
+                None => Cell::new(escape::line(text)),
             },
         });
         table.add_row(cells);
@@ -47,7 +47,9 @@ fn lines(mut table: Table) -> String {
 /// Renders names with their values. On a screen, what is too long goes on in the next line.
 pub(crate) fn facts(facts: &[[String; 2]], screen: Option<Screen>) -> String {
     let mut table = Table::new();
-    table.load_style(presets::NOTHING).add_rows(facts);
+    table
+        .load_style(presets::NOTHING)
+        .add_rows(facts.iter().map(|fact| fact.each_ref().map(escape::line)));
     if let Some(columns) = screen.and_then(|screen| screen.columns.try_into().ok()) {
         table.set_content_arrangement(ContentArrangement::Dynamic).set_width(columns);
     }
@@ -58,6 +60,8 @@ pub(crate) fn facts(facts: &[[String; 2]], screen: Option<Screen>) -> String {
 /// that is not enough, the widest texts are cut, and the first column, which says what a line is
 /// about, last of all. Numbers and headers stay whole.
 pub(crate) fn fit(headers: &[&str], rows: &mut [Vec<String>], columns_max: usize) {
+    // Escapes take room.
+    rows.iter_mut().flatten().for_each(|cell| *cell = escape::line(&cell));
     if columns(&widths(headers, rows, |_| true)) <= columns_max {
         return;
     }
@@ -115,6 +119,13 @@ mod tests {
     fn columns_are_aligned_and_never_empty() {
         let rows = [["a", ""], ["long", "x y"]];
         assert_eq!(render(&["ID", "NAME"], &rows), "ID    NAME\na     -\nlong  x y\n");
+    }
+
+    #[test]
+    fn a_cell_forges_no_row() {
+        let row = ["a\r\nb".to_owned(), "\x1b[39m".to_owned()];
+        assert_eq!(render(&["ID", "X"], &[&row]), "ID      X\na\\r\\nb  \\u001b[39m\n");
+        assert_eq!(facts(&[row], None), "a\\r\\nb  \\u001b[39m\n");
     }
 
     #[test]

@@ -9,8 +9,8 @@ use crossterm::cursor::MoveTo;
 use crossterm::terminal::{Clear, ClearType};
 
 use super::client::Client;
-use super::mutation;
-use super::output::{Reader, Screen, print, print_for, toned};
+use super::output::{Reader, Screen, print, print_raw, printable};
+use super::{escape, mutation};
 use crate::exit::Failure;
 
 /// The shortest time between two looks.
@@ -62,17 +62,17 @@ async fn repeat(
     loop {
         match look(client).await {
             Ok(text) => {
-                let text = toned(&text);
+                let text = printable(&text);
                 let text = match Screen::of_output() {
                     Some(screen) => redrawn(&text, screen).into(),
                     None => text,
                 };
-                if print_for(&text)? == Reader::Gone {
+                if print_raw(&text)? == Reader::Gone {
                     return Ok(());
                 }
             }
             // That is when somebody wants to go on watching.
-            Err(Failure::NoLeader(reason)) => eprintln!("holdfast: {reason}"),
+            Err(Failure::NoLeader(reason)) => eprintln!("holdfast: {}", escape::line(reason)),
             Err(failure) => return Err(failure),
         }
         tokio::time::sleep(interval).await;

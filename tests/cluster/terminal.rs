@@ -6,9 +6,10 @@ use std::process::{Child, Command, Stdio};
 
 use chaos::cluster::Member;
 use chaos::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::harness::{Dev, ROLE, assert_success, command, errors, holdfast, without_flags};
+use crate::harness::{reserved, volume};
 use crate::operator::Operator;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holdfast");
@@ -184,4 +185,48 @@ async fn a_shell_completes_what_the_cluster_has() {
     assert!(shell.shows("ready> "));
     shell.press(&format!("holdfast --master {masters} ag\tinsp\t\t\n"));
     assert!(shell.shows("unreserved"), "{}", shell.shown);
+}
+
+#[tokio::test]
+async fn control_characters_of_a_label_are_escaped_everywhere() {
+    const LABEL: &str = "x\x1b[31mRED\x1b]0;T\x07\u{9b}\u{202e}\r\nFORGED 1";
+    const ESCAPED: &str = r"x\u001b[31mRED\u001b]0;T\u0007\u009b\u202e\r\nFORGED 1";
+    let dev = Dev::start(1, 1);
+    let mut resources = [reserved("disk", 64.0), volume("v1", 64.0)];
+    for (kind, resource) in ["RESERVE_RESOURCES", "CREATE_VOLUMES"].iter().zip(&mut resources) {
+        resource["reservations"][0]["labels"] = json!({"labels": [{"key": "k", "value": LABEL}]});
+        dev.call(0, kind, std::slice::from_ref(resource)).await.expect(kind, 202, "");
+    }
+    let check = |what: &str, text: &str| {
+        let is_raw = |c: char| (c.is_control() && c != '\n') || c == '\u{202e}';
+        assert!(text.contains(ESCAPED) && !text.contains(is_raw), "{what}: {text:?}");
+        assert!(!text.contains("\nFORGED"), "{what}: {text:?}");
+    };
+    let master = &dev.cluster.masters()[0];
+    let run = |line: &str| {
+        let mut command = command(&["--master", master]);
+        command.args(line.split(' ')).env("NO_COLOR", "1").stdout(Stdio::piped());
+        command
+    };
+    let volume = format!("--agent S0 --role {ROLE} --id v1");
+    for line in [
+        "reservation list -o wide".to_owned(),
+        "reservation list -o json".to_owned(),
+        format!("volume destroy {volume} --dry-run"),
+        format!("volume grow {volume} --by 9999"),
+    ] {
+        let output = run(&line).output().unwrap();
+        check(&line, &String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
+    }
+    for line in ["events --after 1", "events --after 1 -o json", "reservation list -o wide --watch"]
+    {
+        let mut endless = Terminal { child: run(line).spawn().unwrap(), shown: String::new() };
+        assert!(endless.shows("FORGED 1"), "{line}");
+        check(line, &endless.shown);
+    }
+    let listed = Operator::of(&dev).json("reservation list");
+    assert!(listed.to_string().contains(&json!(LABEL).to_string()), "{listed}");
+    // The logging library has escapes of its own for some characters of a message.
+    let log = std::fs::read_to_string(dev.cluster.log(Member::Master(0))).unwrap();
+    check("log", &log.replace(r"\x", r"\u00").replace(r"\u{9b}", r"\u009b"));
 }

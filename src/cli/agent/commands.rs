@@ -11,7 +11,7 @@ use super::{find, id, standings};
 use crate::cli::call::Mutating;
 use crate::cli::client::Client;
 use crate::cli::mutation::{Mutation, confirm, duration, show_dry_run};
-use crate::cli::output::{Output, print, print_data, text};
+use crate::cli::output::{Output, print_data, print_line, text};
 use crate::cli::resource;
 use crate::exit::Failure;
 use crate::progress::Progress;
@@ -147,7 +147,7 @@ impl Change {
                 let answer = accepted.body.unwrap_or_default();
                 let tasks = answer["tasks"].as_u64().unwrap_or_default();
                 if tasks > 0 && !output.is_data() {
-                    print(&format!("{tasks} tasks would end\n"))?;
+                    print_line(&format!("{tasks} tasks would end"))?;
                 }
                 show_dry_run(&answer, output)
             }
@@ -159,7 +159,7 @@ impl Change {
 fn show(output: Output, id: &str, state: &str) -> Result<(), Failure> {
     match output.is_data() {
         true => print_data(output, &json!({"agent_id": id, "state": state})),
-        false => print(&format!("agent {id} is {state}\n")),
+        false => print_line(&format!("agent {id} is {state}")),
     }
 }
 

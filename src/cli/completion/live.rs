@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::cli::client::Client;
 use crate::cli::output::text;
 use crate::cli::target::Target;
-use crate::cli::{context, named, take};
+use crate::cli::{context, escape, named, take};
 use crate::exit::Failure;
 
 /// How long a master may take.
@@ -115,7 +115,7 @@ fn candidates(noun: Noun, asking: &[String], typed: &str) -> Vec<CompletionCandi
     }
     found.dedup_by(|one, other| one.0 == other.0);
     let candidate = |(name, meaning): (String, String)| {
-        CompletionCandidate::new(name).help(Some(meaning.into()))
+        CompletionCandidate::new(name).help(Some(escape::line(meaning).into()))
     };
     found.into_iter().map(candidate).collect()
 }

@@ -10,7 +10,7 @@ use toml_edit::{Array, DocumentMut, Item, Table, value};
 
 use super::{CONTEXTS, CURRENT, FLAGS, File};
 use crate::cli::listing::Listing;
-use crate::cli::output::{Output, print, print_data, text};
+use crate::cli::output::{Output, print, print_data, print_line, text};
 use crate::cli::table;
 use crate::cli::target::{id, is_typed};
 use crate::exit::Failure;
@@ -70,7 +70,7 @@ pub(in crate::cli) fn run(
             write(&file.path, &document)?;
             let masters = flags.into_iter().find(|(flag, _)| *flag == "master");
             let masters = masters.map(|(_, masters)| format!(": {}", masters.join(",")));
-            print(&format!("the current context is {name}{}\n", masters.unwrap_or_default()))
+            print_line(&format!("the current context is {name}{}", masters.unwrap_or_default()))
         }
         Command::Set { name } => {
             let mut document = document(&file)?;
@@ -82,7 +82,7 @@ pub(in crate::cli) fn run(
             });
             contexts[name.as_str()] = Item::Table(typed(matches)?);
             write(&file.path, &document)?;
-            print(&format!("{} keeps {name}; see: holdfast context use\n", file.path.display()))
+            print_line(&format!("{} keeps {name}; see: holdfast context use", file.path.display()))
         }
         Command::Remove { name } => {
             file.context(&name, "context remove")?;
@@ -94,7 +94,7 @@ pub(in crate::cli) fn run(
                 document.remove(CURRENT);
             }
             write(&file.path, &document)?;
-            print(&format!("{} has {name} no longer\n", file.path.display()))
+            print_line(&format!("{} has {name} no longer", file.path.display()))
         }
     }
 }

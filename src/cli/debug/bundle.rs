@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::super::call::query;
 use super::super::client::Client;
-use super::super::output::{Output, print, print_data};
+use super::super::output::{Output, print_data, print_line};
 use super::super::{agent, doctor};
 use super::secrets::Secrets;
 use crate::exit::{DETAIL, Failure};
@@ -201,9 +201,9 @@ impl Gathered {
             let said = json!({"file": out, "files": count, "missing": self.missing});
             return print_data(output, &said);
         }
-        print(&format!("{out}: {count} files; look through them before you give them away\n"))?;
+        print_line(&format!("{out}: {count} files; look through them before you give them away"))?;
         for (name, reason) in &self.missing {
-            print(&format!("{DETAIL}missing: {name}: {reason}\n"))?;
+            print_line(&format!("{DETAIL}missing: {name}: {reason}"))?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::super::events::clock;
 use super::super::listing::Listing;
 use super::super::output::{Output, Screen, text};
-use super::super::{named, resource, server};
+use super::super::{escape, named, resource, server};
 use crate::exit::Failure;
 
 /// Roles that get a line: the events below want some room, too.
@@ -56,13 +56,13 @@ impl Seen {
     pub(super) fn text(&self, columns: usize) -> Text<'static> {
         let mut lines = Vec::new();
         if let Some(trouble) = &self.trouble {
-            lines.push(Line::from(trouble.replace('\n', " ")).red());
+            lines.push(Line::from(escape::line(trouble.replace('\n', " "))).red());
         }
         if self.at.is_none() {
             lines.push(Line::from("looking for the leader (q: end)"));
             return lines.into();
         }
-        lines.extend(self.summary().map(Line::from));
+        lines.extend(self.summary().map(escape::line).map(Line::from));
         for listing in [server::list(&self.overview["members"]), self.roles(), self.events()] {
             lines.push(Line::default());
             let screen = Screen { columns, ..Screen::SMALLEST };
