@@ -22,7 +22,7 @@ async fn on_small_disk(dev: &mut Dev, master: usize) -> Option<Namespace> {
     let namespace = match Namespace::with_small_disk(dir, DISK_KILOBYTES) {
         Ok(namespace) => namespace,
         Err(error) => {
-            eprintln!("not run: {error:#}");
+            test_support::skip(format!("needs a mount namespace: {error:#}"));
             return None;
         }
     };

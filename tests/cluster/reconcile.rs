@@ -95,6 +95,12 @@ async fn restored_disk_is_accepted_and_works_again() {
     assert!(errors(&again).contains("holds what the log says"), "{again:?}");
     let directory = dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1");
     assert!(directory.join("precious").exists(), "nobody removed it");
+
+    // A new volume of that name does not get the data of the forgotten one.
+    dev.create("v1", 202, "").await;
+    assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
+    let mut leftovers = fs::read_dir(dev.work_dir(0).join(".leftovers")).unwrap();
+    assert!(leftovers.next().unwrap().unwrap().path().join(ROLE).join("v1/precious").exists());
 }
 
 #[tokio::test]
@@ -117,6 +123,7 @@ async fn missing_volume_is_made_again_when_an_operator_says_so() {
     })
     .await
     .unwrap();
+    assert!(dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1/precious").exists());
     // It goes on from there, also after a restart.
     dev.kill_agent().await;
     assert_success(&dev.resume());

@@ -1,7 +1,6 @@
 //! Field reports about volumes: V04, V13, V14 and V15.
 
 use std::fs;
-use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -217,9 +216,7 @@ fn on(mut resource: Value, kind: &str, root: &Path) -> Value {
 async fn v15_a_mount_disk_is_one_piece() {
     let folder = tempfile::tempdir().unwrap();
     let Some(_mounted) = Mounted::new(folder.path()) else {
-        // Written past the capture of the test harness: what was not tried must be seen.
-        writeln!(std::io::stdout(), "v15: MOUNT not tried: this user cannot mount").unwrap();
-        return;
+        return test_support::skip("needs the right to mount a tmpfs");
     };
     let dev = Dev::start_with(1, 1, &["--agent-resources", &with_disk("MOUNT", folder.path())]);
     let on = |resource: Value| on(resource, "MOUNT", folder.path());

@@ -1,6 +1,6 @@
 //! Drill `disk-full`: the disk of an agent, of a follower and of the leader runs full with
-//! operations on their way, round after round. Nothing is acknowledged that was not stored; with
-//! space again, every operation ends and nothing is lost.
+//! operations on their way, round after round. Nothing is acknowledged that was not stored, and the
+//! agent stays up; with space again, every operation ends and nothing is lost.
 //!
 //! All run on small disks of their own for the time of the drill: the masters on copies of their
 //! directories, which are put back in the end, and one agent more, which goes again. A drill that
@@ -97,6 +97,9 @@ async fn run_full(ground: &mut Ground, disks: &mut Disks, round: usize) -> anyho
         }
     }
     let has_ended = !ground.cluster.is_alive(member);
+    if has_ended && matches!(member, Member::Agent(_)) {
+        round.violations.push("the agent ended on its full disk".to_owned());
+    }
     free(&ballast)?;
     let freed_at = Instant::now();
     if has_ended {
