@@ -56,17 +56,25 @@ pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepa
     let difference = agent.status.difference();
     let next_step = match &difference {
         None => "wait until the agent is connected: it is asked what it holds".to_owned(),
-        Some(_) => format!(
-            "put back the newer disk of whichever side was restored, or accept what the agent \
-             holds: holdfast agent reconcile {} --accept",
-            agent.id
-        ),
+        Some(found) => {
+            let drops_nothing = !found.missing.iter().any(|it| keeps(found, standing, it, true));
+            let flag = if drops_nothing { "--accept" } else { "--keep" };
+            format!(
+                "put back the newer disk of the side that was restored, or keep the volumes of \
+                 both sides with their data: holdfast agent reconcile {} {flag}",
+                agent.id
+            )
+        }
     };
     let (foreign, missing) = difference.as_ref().map(|d| (&*d.foreign, &*d.missing)).unzip();
     let (foreign, missing) = (foreign.unwrap_or_default(), missing.unwrap_or_default());
-    let objects = |kind: &'static str, list: &[Resource], next_step| -> Vec<Object> {
+    let objects = |kind: &'static str,
+                   list: &[Resource],
+                   next_step: fn(&Resource) -> &'static str|
+     -> Vec<Object> {
         let named = list.iter().zip(1..).filter(|(resource, _)| viewer.sees(resource));
-        let object = |(resource, number)| {
+        let object = |(resource, number): (&Resource, usize)| {
+            let next_step = next_step(resource);
             let (name, resource) = (format!("{kind}-{number}"), shapes::form(resource));
             Object { name, next_step, resource }
         };
@@ -76,15 +84,40 @@ pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepa
         standing: standing.to_string(),
         applied_seq: difference.as_ref().map(|found| found.held.applied_seq.0),
         digest: difference.as_ref().map(|found| digest(found.held)),
-        foreign: objects("foreign", foreign, "--adopt: the masters take it over"),
-        missing: objects(
-            "missing",
-            missing,
-            "--forget: the masters give it up; --recreate: it is made again, a volume without data",
-        ),
+        foreign: objects("foreign", foreign, |_| "--adopt: the masters record it as it is"),
+        missing: objects("missing", missing, missing_options),
         is_cut: foreign.len().max(missing.len()) >= DIVERGING_OBJECTS_MAX,
         next_step,
     })
+}
+
+fn missing_options(resource: &Resource) -> &'static str {
+    if resource.is_persistent_volume() {
+        "--recreate: the volume is created again, with the files that are still in its directory; \
+         --forget: the volume is dropped, and its files stay on the disk, out of reach of tasks"
+    } else if resource.is_dynamically_reserved() {
+        "--recreate: it is reserved again; --forget: the reservation is dropped"
+    } else {
+        "--forget: the masters stop counting it as unreserved; no data is affected"
+    }
+}
+
+/// Whether `keep` recreates a missing object, rather than forgetting it.
+///
+/// A volume is recreated unless the agent holds it in another size, which is adopted with its
+/// data. A reservation is recreated only if the agent is the older side: otherwise the agent has
+/// since unreserved it or turned it into a volume.
+fn keeps(
+    difference: &Difference,
+    standing: Standing,
+    missing: &Resource,
+    reservations: bool,
+) -> bool {
+    if missing.is_persistent_volume() {
+        let name = |it: &Resource| (it.reservation_role().cloned(), it.volume_id().cloned());
+        return !difference.foreign.iter().any(|foreign| name(foreign) == name(missing));
+    }
+    reservations && standing == Standing::Regressed && missing.is_dynamically_reserved()
 }
 
 fn digest(held: Held) -> String {
@@ -98,6 +131,7 @@ fn digest(held: Held) -> String {
 struct Body {
     digest: Option<String>,
     accept: bool,
+    keep: bool,
     adopt: Vec<String>,
     forget: Vec<String>,
     recreate: Vec<String>,
@@ -152,8 +186,18 @@ pub(super) async fn call(
     if body.digest.as_ref().is_some_and(|seen| *seen != digest(difference.held)) {
         return Err(refuse(ReconcileRefusal::Moved { found: difference.held }));
     }
-    let choices = choices(&body, &difference)?;
     let held = difference.held;
+    let standing = agent.status.standing();
+    let plan = |reservations| {
+        choices(&body, &difference, |it| {
+            body.keep && keeps(&difference, standing, it, reservations)
+        })
+    };
+    let mut choices = plan(true)?;
+    if body.keep && view.state.try_reconcile(&agent_id, held, &choices).is_err() {
+        // The reservations of both sides may not fit together. Volumes come first.
+        choices = plan(false)?;
+    }
     let kind =
         CommandKind::Reconcile { agent_id: agent_id.clone(), held, choices: choices.clone() };
     incoming.asks_for(&kind);
@@ -193,8 +237,16 @@ impl Answer {
     }
 }
 
-/// The choices of a body, one for each object that it names; `accept` is one for each other.
-fn choices(body: &Body, difference: &Difference) -> Result<Vec<Choice>, Failure> {
+/// One choice for each object that the body names. `accept` and `keep` cover all the others:
+/// foreign objects are adopted, and missing ones are forgotten unless `recreates` selects them.
+fn choices(
+    body: &Body,
+    difference: &Difference,
+    recreates: impl Fn(&Resource) -> bool,
+) -> Result<Vec<Choice>, Failure> {
+    if body.accept && body.keep {
+        return Err(Failure::bad_request("Expecting either 'accept' or 'keep', not both"));
+    }
     let mut chosen = BTreeSet::new();
     let mut choices = Vec::new();
     let lists = [
@@ -213,14 +265,19 @@ fn choices(body: &Body, difference: &Difference) -> Result<Vec<Choice>, Failure>
             choices.push(choice(objects[found].clone()));
         }
     }
-    if body.accept {
-        for (kind, objects, choice) in [
-            ("foreign", &difference.foreign, Choice::Adopt as fn(Resource) -> Choice),
-            ("missing", &difference.missing, Choice::Forget),
-        ] {
+    if body.accept || body.keep {
+        let unchosen = |kind, objects: &[Resource]| -> Vec<Resource> {
             let left = objects.iter().enumerate().filter(|(at, _)| !chosen.contains(&(kind, *at)));
-            choices.extend(left.map(|(_, resource)| choice(resource.clone())));
-        }
+            left.map(|(_, resource)| resource.clone()).collect()
+        };
+        choices.extend(unchosen("foreign", &difference.foreign).into_iter().map(Choice::Adopt));
+        let mut missing = unchosen("missing", &difference.missing);
+        // Volumes first: one that came later would be carved out of a recreated reservation.
+        missing.sort_by_key(|resource| !resource.is_persistent_volume());
+        choices.extend(missing.into_iter().map(|resource| match recreates(&resource) {
+            true => Choice::Recreate(resource),
+            false => Choice::Forget(resource),
+        }));
     }
     Ok(choices)
 }
@@ -295,7 +352,8 @@ mod tests {
 
     fn check(body: &str, expected: Result<&[&str], &str>) {
         let body: Body = serde_json::from_str(body).unwrap();
-        let found = choices(&body, &difference()).map_err(|failure| format!("{failure:?}"));
+        let found =
+            choices(&body, &difference(), |_| false).map_err(|failure| format!("{failure:?}"));
         match (found, expected) {
             (Ok(found), Ok(expected)) => {
                 let found: Vec<String> = found.iter().map(ToString::to_string).collect();
@@ -310,6 +368,7 @@ mod tests {
     fn choices_by_name() {
         let all: &[&str] = &["adopt cpus:1", "adopt mem:2", "forget disk:3", "forget gpus:1"];
         check(r#"{"accept":true}"#, Ok(all));
+        check(r#"{"accept":true,"keep":true}"#, Err("not both"));
         check(r#"{}"#, Ok(&[]));
         check(
             r#"{"accept":true,"recreate":["missing-2"]}"#,

@@ -21,16 +21,19 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(in crate::cli) struct Reconcile {
     /// Id of the agent, the end of it, or its host name
     agent: String,
-    /// Take over whatever it holds and give up whatever it does not, but for what is named
+    /// Keep the volumes of both sides: adopt what only the agent has, recreate what it is missing
+    #[arg(long, conflicts_with = "accept")]
+    keep: bool,
+    /// Follow the agent: adopt what only it has, and forget the volumes and reservations it lacks
     #[arg(long)]
     accept: bool,
-    /// Take over an object that only the agent knows
+    /// Record an object that only the agent has
     #[arg(long, value_name = "OBJECT")]
     adopt: Vec<String>,
-    /// Give up an object that the agent does not hold
+    /// Drop an object that the agent lacks; a volume's files stay on the disk, unused
     #[arg(long, value_name = "OBJECT")]
     forget: Vec<String>,
-    /// Make an object again that the agent does not hold; a volume is empty then
+    /// Create an object again that the agent lacks; a volume keeps the files in its directory
     #[arg(long, value_name = "OBJECT")]
     recreate: Vec<String>,
     #[command(flatten)]
@@ -57,20 +60,25 @@ impl Reconcile {
         let agent = client.get(&path).await?;
         let discrepancy = &agent["discrepancy"];
         let names = [&self.adopt, &self.forget, &self.recreate];
-        if !self.accept && names.iter().all(|names| names.is_empty()) {
-            return show(discrepancy, output);
+        if !self.accept && !self.keep && names.iter().all(|names| names.is_empty()) {
+            return show(&agent, output);
         }
-        let body = json!({
+        let mut body = json!({
             "digest": discrepancy["digest"],
             "accept": self.accept,
             "adopt": self.adopt,
             "forget": self.forget,
             "recreate": self.recreate,
         });
-        let gives_up = discrepancy["missing"].as_array().is_some_and(|missing| !missing.is_empty());
+        // Older masters refuse the key.
+        if self.keep {
+            body["keep"] = json!(true);
+        }
+        let is_missing = discrepancy["missing"].as_array().is_some_and(|list| !list.is_empty());
+        let gives_up = is_missing && (self.accept || !self.forget.is_empty());
         if gives_up && !(self.yes || self.mutation.is_dry_run()) {
             print(&text(discrepancy)?)?;
-            confirm("The masters give up what the agent does not hold. Go on?")?;
+            confirm("The masters will forget objects that the agent lacks. Continue?")?;
         }
         // It names the difference that it settles, so a repeat is refused with or without a key.
         let call =
@@ -106,7 +114,7 @@ impl Reconcile {
         print(match (self.mutation.is_dry_run(), answer["is_cut"] == true) {
             (true, _) => "nothing was done: the call would be accepted\n",
             (false, true) => "done; more differs than one call names: look at the agent again\n",
-            (false, false) => "done: the agent goes on with what it holds\n",
+            (false, false) => "done: the agent and the masters agree again\n",
         })
     }
 }
@@ -142,9 +150,12 @@ pub(super) fn text(discrepancy: &Value) -> Result<String, Failure> {
     Ok(text)
 }
 
-fn show(discrepancy: &Value, output: Output) -> Result<(), Failure> {
-    match (output.is_data(), discrepancy) {
+fn show(agent: &Value, output: Output) -> Result<(), Failure> {
+    match (output.is_data(), &agent["discrepancy"]) {
         (true, discrepancy) => print_data(output, discrepancy),
+        (false, Value::Null) if agent["connected"] == false => print(
+            "the agent is not connected, so it cannot be compared; if it runs, its log says why\n",
+        ),
         (false, Value::Null) => print("nothing differs: the agent holds what the masters know\n"),
         (false, discrepancy) => print(&text(discrepancy)?),
     }

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | foreign: it holds it, the log does not know it | adopt | the log knows it |
 //! | missing: the log knows it, it does not hold it | forget | the log knows it no longer |
-//! | missing | recreate | the same, then ordinary orders make it again: a volume is empty |
+//! | missing | recreate | the same, then ordinary orders make it again; remaining files are kept |
 //!
 //! When nothing differs any longer the agent is registered, and counts its orders from the
 //! later of both ends; orders that it had under a number before that have failed. Where more
@@ -41,7 +41,8 @@ pub enum Choice {
     Adopt(Resource),
     /// The log gives up what the agent does not hold.
     Forget(Resource),
-    /// The agent makes anew what it does not hold. The data of a volume is lost.
+    /// The agent creates again what it does not hold. A volume keeps the files that are still in
+    /// its directory.
     Recreate(Resource),
 }
 
@@ -97,7 +98,7 @@ impl ReconcileRefusal {
             Self::Untold => "Wait until the agent is connected, then look at it again",
             Self::Moved { .. } | Self::Unasked { .. } => "Look at the agent again, and choose anew",
             Self::Unchosen { .. } => {
-                "Choose for each object, or accept what the agent holds with --accept"
+                "Choose for each object, or keep every volume and reservation with --keep"
             }
             Self::InUse { .. } => "End the tasks that use it first",
         }
