@@ -112,9 +112,12 @@ fn agent(argv: &[String]) -> Result<(), Failure> {
     let verbosity = config.verbosity.clone();
     let runtime = runtime(Builder::new_multi_thread().worker_threads(AGENT_THREADS))?;
     runtime.spawn(verbosity.follow(move |level| filter.raise(level)));
-    runtime
-        .block_on(agent::run(config))
-        .map_err(|error| Failure::Refused(format!("agent: {}", exit::chain(error))))
+    runtime.block_on(agent::run(config)).map_err(|error| {
+        // The service manager does not restart after a usage error.
+        let stays_down = matches!(error, agent::RunError::Duplicate { .. });
+        let text = format!("agent: {}", exit::chain(error));
+        if stays_down { Failure::Usage(text) } else { Failure::Refused(text) }
+    })
 }
 
 fn usage(process: &str, origins: &Origins, error: impl std::error::Error) -> Failure {

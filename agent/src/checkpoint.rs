@@ -7,7 +7,7 @@
 //! | table | key | value |
 //! |---|---|---|
 //! | `meta` | `version`, `checkpoint_id`, `boot_counter`, `boot_id`, `info` | one each |
-//! | `meta` | `agent_id`, `fence`, `applied`, `failed` | one each |
+//! | `meta` | `agent_id`, `fence`, `masters`, `applied`, `failed` | one each |
 //! | `resources` | resource without amount, mount and creator | (resource, shares) |
 //! | `intents` | seq | order begun but not settled |
 //! | `settled` | seq | outcome not acknowledged, with its operation |

@@ -20,6 +20,7 @@ use serde::Deserialize;
 use thiserror::Error;
 
 use resources::collection::Resources;
+use resources::id::ClusterId;
 use resources::message::Attribute;
 use resources::parse;
 use resources::role::Role;
@@ -38,6 +39,9 @@ pub struct Flags {
     /// Public addresses of the masters, any order: H:P1,H:P2,H:P3
     #[arg(long, value_name = "H:P,…")]
     pub master: Option<String>,
+    /// Move this work directory to the cluster with this id, keeping reservations and volumes
+    #[arg(long, value_name = "CLUSTER_ID")]
+    pub join_cluster: Option<String>,
     /// Address of the agent's HTTP server
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5051")]
     pub listen: String,
@@ -199,6 +203,8 @@ impl fmt::Debug for Credential {
 pub struct Config {
     /// The masters.
     pub masters: Vec<Address>,
+    /// The cluster that the work directory is to belong to, whichever it belonged to before.
+    pub join_cluster: Option<ClusterId>,
     /// Where the HTTP server listens.
     pub listen: Address,
     /// Where others reach it.
@@ -277,10 +283,15 @@ impl Flags {
             declared::parse(self.resources.as_deref().unwrap_or_default(), &default_role)?;
         let attributes = parse::attributes(self.attributes.as_deref().unwrap_or_default())
             .map_err(|error| wrong("attributes", error, "name:value;name:value"))?;
+        let join_cluster = self.join_cluster.filter(|id| !id.is_empty()).map(ClusterId::parse);
+        let join_cluster = join_cluster
+            .transpose()
+            .map_err(|error| wrong("join-cluster", error, "the id of a cluster"))?;
         let hostname = self.hostname.filter(|name| !name.is_empty());
         let credential = self.credential.filter(|path| !path.is_empty());
         Ok(Config {
             masters: masters(&self.master.unwrap_or_default())?,
+            join_cluster,
             hostname: hostname.unwrap_or_else(|| listen.host.clone()),
             listen,
             advertise,
@@ -343,6 +354,7 @@ impl Flags {
     fn texts(&self) -> BTreeMap<String, String> {
         let optional = [
             ("master", &self.master),
+            ("join_cluster", &self.join_cluster),
             ("advertise", &self.advertise),
             ("work_dir", &self.work_dir),
             ("resources", &self.resources),

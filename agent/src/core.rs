@@ -23,7 +23,7 @@ pub(crate) mod tasks;
 use std::collections::{BTreeMap, VecDeque};
 
 use resources::collection::Resources;
-use resources::id::{AgentId, Seq};
+use resources::id::{AgentId, ClusterId, Seq};
 use resources::message::{AgentMessage, Fence, Instruction, MasterMessage, Order, Registration};
 
 use self::carry::{Hand, Origin};
@@ -46,6 +46,9 @@ pub(crate) struct Core {
     identity: Identity,
     agent_id: Option<AgentId>,
     fence: Option<Fence>,
+    masters: Vec<String>,
+    /// Random for each process.
+    nonce: u64,
     /// Everything the agent has, operations applied. Stands at `applied_seq` whenever no batch
     /// is in hand.
     total: Resources,
@@ -92,11 +95,14 @@ impl Core {
         total: Resources,
         unavailable: BTreeMap<VolumeKey, Unavailable>,
     ) -> Self {
+        let nonce = settings.nonce;
         let tasks = Tasks::new(settings, memory.agent_id.clone(), memory.tasks);
         Self {
             identity,
             agent_id: memory.agent_id,
             fence: memory.fence,
+            masters: memory.masters,
+            nonce,
             total,
             applied_seq: memory.applied_seq,
             failed_seq: memory.failed_seq,
@@ -187,6 +193,9 @@ impl Core {
 
     fn start(&mut self, actions: &mut Vec<Action>) {
         self.tasks.start();
+        if !self.masters.is_empty() {
+            actions.push(Action::Masters(self.masters.clone()));
+        }
         let intents = std::mem::take(&mut self.intents);
         if intents.is_empty() {
             actions.push(Action::EmptyTrash(self.applied_seq));
@@ -217,7 +226,7 @@ impl Core {
                     "this work directory belongs to cluster {own}, the master speaks for cluster \
                      {other}"
                 );
-                self.exit(reason, actions);
+                self.close(format!("{reason}. {}", join_advice(other)), Pause::Foreign, actions);
                 false
             }
             Some(own) if fence < own => {
@@ -284,6 +293,14 @@ impl Core {
             }
             MasterMessage::Instruct(instruction) => self.asked.push_back(instruction),
             MasterMessage::Ping => actions.push(Action::Send(AgentMessage::Pong)),
+            MasterMessage::Masters(masters) => {
+                if masters != self.masters {
+                    self.masters.clone_from(&masters);
+                    actions.push(Action::Checkpoint(vec![Write::Masters(masters.clone())]));
+                    actions.push(Action::Masters(masters));
+                }
+                actions.push(Action::Send(AgentMessage::Pong));
+            }
             MasterMessage::Unregistered => self.unregistered(actions),
             MasterMessage::Adopt { applied_seq, digest } => {
                 self.adopt(applied_seq, digest, actions);
@@ -381,6 +398,7 @@ impl Core {
         Registration {
             checkpoint_id: self.identity.checkpoint_id.clone(),
             boot_counter: self.identity.boot_counter,
+            process_nonce: Some(self.nonce),
             agent_id: self.agent_id.clone(),
             fence: self.fence.clone(),
             info: self.identity.info.clone(),
@@ -392,4 +410,13 @@ impl Core {
             executors: self.tasks.named_executors(),
         }
     }
+}
+
+/// How to move the agent to the cluster that answered.
+fn join_advice(cluster_id: &ClusterId) -> String {
+    format!(
+        "Check --master. If the masters were rebuilt, start this agent with \
+         --join-cluster={cluster_id}, then adopt its reservations and volumes with: holdfast \
+         agent reconcile AGENT --accept"
+    )
 }

@@ -51,7 +51,8 @@ impl Driver {
     pub(crate) fn start(recovered: Recovered, program: Program) -> std::io::Result<Self> {
         let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
         let (state_tx, state) = watch::channel(State::Recovering);
-        let handle = Handle { inputs: inputs.clone(), state };
+        let (masters_tx, masters) = watch::channel(Vec::new());
+        let handle = Handle { inputs: inputs.clone(), state, masters };
         let Recovered { core, checkpoint, volumes, site, gc_delay } = recovered;
         let runtime = tokio::runtime::Handle::current();
         let events = Events(inputs.clone());
@@ -86,6 +87,7 @@ impl Driver {
             steps,
             trash,
             state: state_tx,
+            masters: masters_tx,
             runner: Runner::new(runtime, events, program, site),
             begun: Instant::now(),
             timer,

@@ -14,6 +14,7 @@ mod declared;
 mod detect;
 mod disks;
 mod driver;
+mod duplicate;
 mod failpoint;
 mod http;
 mod metrics;
@@ -52,6 +53,7 @@ use crate::driver::{Driver, Handle, State};
 use crate::progress::Progress;
 pub use crate::reconfiguration::Difference;
 use crate::runner::Program;
+use crate::session::Stop;
 pub use crate::session::{Lines, Wire};
 pub use crate::supervisor::supervise;
 
@@ -139,6 +141,18 @@ pub enum RunError {
     /// The disk failed at the start.
     #[error("{0}")]
     Storage(String),
+    /// Another agent serves a copy of the work directory. Restarting does not help.
+    #[error(
+        "{reason}; this one stays down. For a new agent, use an empty --work-dir. To run this copy \
+         instead of the other, stop the other agent and delete {}",
+        marker.display()
+    )]
+    Duplicate {
+        /// What the master said.
+        reason: String,
+        /// The file that keeps the agent from starting.
+        marker: PathBuf,
+    },
     /// A master sent the agent away for good, or an order cannot be carried out.
     #[error("{0}")]
     Ended(String),
@@ -259,7 +273,8 @@ async fn serve_orders(
         }
         reason = exit_reason(&mut state) => Err(RunError::Ended(reason)),
         ended = &mut session => match ended {
-            Ok(Err(reason)) => Err(RunError::Ended(reason)),
+            Ok(Err(Stop::Refused(reason))) => Err(RunError::Ended(reason)),
+            Ok(Err(Stop::Duplicate(reason))) => Err(duplicate::mark(&work_dir, reason)),
             Ok(Ok(())) => Ok(()),
             Err(error) => Err(RunError::Ended(error.to_string())),
         },
@@ -280,7 +295,7 @@ async fn sessions(
     seed: u64,
     handle: Handle,
     mut stopped: watch::Receiver<bool>,
-) -> Result<(), String> {
+) -> Result<(), Stop> {
     let mut state = handle.state();
     tokio::select! {
         ready = state.wait_for(|state| *state == State::Ready) => {

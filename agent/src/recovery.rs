@@ -11,8 +11,8 @@ use tracing::{error, info, warn};
 
 use resources::collection::Resources;
 use resources::conversion::apply_checkpointed;
-use resources::id::{CheckpointId, Seq};
-use resources::message::{AgentInfo, Order};
+use resources::id::{CheckpointId, ClusterId, Incarnation, Seq, Term};
+use resources::message::{AgentInfo, Fence, Order};
 use resources::operation::Operation;
 use resources::resource::Resource;
 
@@ -25,7 +25,7 @@ use crate::core::tasks::event::Settings;
 use crate::progress::Progress;
 use crate::runner::plan::{self, Site};
 use crate::volumes::Volumes;
-use crate::{detect, disks, reconfiguration};
+use crate::{detect, disks, duplicate, reconfiguration};
 
 /// Level of compatibility with Mesos that agents announce.
 pub(crate) const MESOS_VERSION: &str = "1.11.0";
@@ -56,6 +56,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let work_dir = &config.work_dir;
     std::fs::create_dir_all(work_dir).map_err(|source| RunError::io(work_dir, source))?;
     let work_dir = &work_dir.canonicalize().map_err(|source| RunError::io(work_dir, source))?;
+    duplicate::check(work_dir)?;
     let stored = match Checkpoint::look(work_dir)? {
         Some(stored) => stored,
         None => {
@@ -99,6 +100,9 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     if forgets_agent_id {
         memory.agent_id = None;
     }
+    if let Some(cluster_id) = &config.join_cluster {
+        join_cluster(cluster_id, &mut memory, &checkpoint)?;
+    }
     let volumes =
         Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root));
     forget_old_intents(|volume, seq| volumes.is_made_since(volume, seq), &mut memory, &checkpoint)?;
@@ -117,6 +121,26 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let core = Core::new(identity, settings, memory, total, unavailable);
     let gc_delay = config.executors.gc_delay;
     Ok(Recovered { core, checkpoint, volumes, site, gc_delay })
+}
+
+/// Moves the work directory to another cluster; does nothing if it is there already. Incarnation 0
+/// is below that of every cluster, so the masters treat the agent as after a restore from a backup:
+/// they admit it as diverged, and an operator adopts what it holds.
+fn join_cluster(
+    cluster_id: &ClusterId,
+    memory: &mut Memory,
+    checkpoint: &Checkpoint,
+) -> Result<(), RunError> {
+    let former = memory.fence.as_ref().map(|fence| &fence.cluster_id);
+    if former == Some(cluster_id) {
+        return Ok(());
+    }
+    info!(from = former.map(ClusterId::as_str), to = %cluster_id, "joining a cluster");
+    let fence =
+        Fence { cluster_id: cluster_id.clone(), incarnation: Incarnation(0), term: Term(0) };
+    let stored = checkpoint.commit(&[Write::Fence(fence.clone()), Write::Masters(Vec::new())]);
+    (memory.fence, memory.masters) = (Some(fence), Vec::new());
+    stored.map_err(|failure| RunError::Storage(failure.to_string()))
 }
 
 /// Drops the orders that were begun if a volume was made since where they would work: then the

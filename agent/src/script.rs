@@ -46,6 +46,7 @@ impl Model {
         match row {
             Write::Fence(fence) => memory.fence = Some(fence),
             Write::AgentId(agent_id) => memory.agent_id = Some(agent_id),
+            Write::Masters(masters) => memory.masters = masters,
             Write::Intents(orders) => memory.intents = orders,
             Write::Entries { removed, put } => {
                 for resource in removed.iter().chain(put.iter().map(|(resource, _)| resource)) {
@@ -248,6 +249,7 @@ fn message(text: &str) -> MasterMessage {
         "ack" => MasterMessage::Acknowledge { upto: Seq(rest.parse().unwrap()) },
         "send-total" => MasterMessage::SendTotal,
         "ping" => MasterMessage::Ping,
+        "masters" => MasterMessage::Masters(rest.split(',').map(str::to_owned).collect()),
         "unregistered" => MasterMessage::Unregistered,
         other => panic!("unknown message {other}"),
     }

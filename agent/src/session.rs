@@ -5,6 +5,7 @@
 //! `session/seeker.rs`, on which connection in `session/lines.rs`. The core hears of a stream
 //! only once a leading master has opened it, so that a search costs the agent no registration.
 
+mod foreign;
 mod lines;
 mod seeker;
 
@@ -12,6 +13,7 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -24,7 +26,7 @@ use proto::convert::agent as convert;
 use proto::holdfast::agent::agent_service_client::AgentServiceClient;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
 use resources::id::Term;
-use resources::message::MasterMessage;
+use resources::message::{MasterMessage, Retry};
 
 pub use self::lines::{Lines, Wire};
 use self::seeker::{End, Patience, Seeker};
@@ -41,6 +43,17 @@ const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pings that may be late before the agent looks for another master.
 const SILENT_INTERVALS: u32 = 2;
 
+/// Why the agent may not go on.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub(crate) enum Stop {
+    /// No master will accept it as it is configured.
+    #[error("{0}")]
+    Refused(String),
+    /// Another agent runs on a copy of its work directory.
+    #[error("{0}")]
+    Duplicate(String),
+}
+
 /// Ends only when the agent must exit, with the reason, or when `stop` turns true. Pauses and the
 /// first master follow from `seed`.
 pub(crate) async fn run(
@@ -49,12 +62,13 @@ pub(crate) async fn run(
     seed: u64,
     driver: Handle,
     mut stop: watch::Receiver<bool>,
-) -> Result<(), String> {
+) -> Result<(), Stop> {
     let mut seeker = Seeker::new(config.masters.clone(), seed);
     let header = authorization(config);
     let mut streams = 0;
     loop {
         streams += 1;
+        seeker.learn(&driver.masters());
         let target = seeker.target();
         let id = StreamId(streams);
         let attempt = Attempt { driver: &driver, lines, header: header.as_ref(), id };
@@ -174,6 +188,9 @@ impl Attempt<'_> {
                     Some(Signal::Close { reason, pause: Pause::Told(wait) }) => {
                         return End::TurnedAway(reason, wait);
                     }
+                    Some(Signal::Close { reason, pause: Pause::Foreign }) => {
+                        return End::Foreign(reason);
+                    }
                     None => return End::Lost("another session took its place".to_owned()),
                 },
                 envelope = incoming.next(), if !has_said_all => {
@@ -183,8 +200,11 @@ impl Attempt<'_> {
                         None => return End::Lost("the master ended the session".to_owned()),
                     };
                     match convert::master_from_wire(envelope) {
+                        Ok((_, MasterMessage::Refused { reason, retry: Retry::Duplicate, .. })) => {
+                            return End::Duplicate(reason);
+                        }
                         Ok((fence, message)) => {
-                            if matches!(message, MasterMessage::Ping) {
+                            if matches!(message, MasterMessage::Ping | MasterMessage::Masters(_)) {
                                 deadline = deadline_after(silence_max);
                             }
                             (term, has_said_all) = (fence.term, is_last(&message));

@@ -91,8 +91,9 @@ pub(crate) async fn start_node(config: &Config, world: World) -> Result<Node<Rep
 
 /// Everything that is served on the public port.
 pub(crate) fn service(handle: &Handle, config: &Arc<Config>) -> Service {
-    let agents = grpc::Agents::new(handle.clone(), config);
-    Service::new(Arc::new(App::new(handle.clone(), Arc::clone(config))), agents)
+    let app = App::new(handle.clone(), Arc::clone(config));
+    let agents = grpc::Agents::new(handle.clone(), config, app.refusals());
+    Service::new(Arc::new(app), agents)
 }
 
 /// The settings of the leader's loop.

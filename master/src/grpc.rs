@@ -1,6 +1,7 @@
 //! The agents' gRPC edge: authentication, and messages between a stream and its session. Must
 //! not decide anything about what is said. Next: `grpc/frames.rs`, `grpc/queue.rs`.
 
+mod admission;
 mod frames;
 mod queue;
 
@@ -25,11 +26,11 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::server::NamedService;
 use tonic::{Extensions, Status};
 
+use self::admission::Admission;
 use self::frames::{Inbound, Outbound};
 use self::queue::{Place, Queue};
-use crate::auth::{Authenticator, Authorizer};
 use crate::config::Config;
-use crate::http::Certified;
+use crate::http::{Certified, Refusals};
 use crate::leader::{Handle, Leadership};
 use crate::state::command::SourceAddr;
 
@@ -46,9 +47,7 @@ const RETURN_AFTER: &str = "holdfast-return-after-ms";
 /// `holdfast.agent.AgentService`, on which agents open their sessions.
 pub(crate) struct Agents {
     handle: Handle,
-    authenticator: Authenticator,
-    authorizer: Authorizer,
-    wants_certificates: bool,
+    admission: Arc<Admission>,
     queue: Arc<Queue>,
 }
 
@@ -57,12 +56,10 @@ impl NamedService for Agents {
 }
 
 impl Agents {
-    pub(crate) fn new(handle: Handle, config: &Config) -> Self {
+    pub(crate) fn new(handle: Handle, config: &Config, refusals: Arc<Refusals>) -> Self {
         Self {
+            admission: Arc::new(Admission::new(handle.clone(), config, refusals)),
             handle,
-            authenticator: config.authenticator.clone(),
-            authorizer: config.authorizer.clone(),
-            wants_certificates: config.identities.certifies_agents,
             queue: Queue::new(config.agent_ping_timeout),
         }
     }
@@ -77,11 +74,11 @@ impl Agents {
 
     async fn session(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
         let (head, body) = request.into_parts();
-        if self.wants_certificates && head.extensions.get::<Certified>().is_none() {
-            return Err(Status::permission_denied("an agent must show a certificate (--tls-cert)"));
-        }
+        let source = source(&head.extensions);
+        let has_certificate = head.extensions.get::<Certified>().is_some();
         let header = authorization(&MetadataMap::from_headers(head.headers))?;
-        let principal = self.authenticate(header).await?;
+        let principal =
+            self.admission.authenticate(&source, has_certificate, header.as_deref()).await?;
         self.leads().await?;
         let (forbid, forbidden) = oneshot::channel();
         let place = self.queue.join();
@@ -90,13 +87,14 @@ impl Agents {
             body,
             inbound: Inbound::default(),
             principal: principal.clone(),
-            authorizer: self.authorizer.clone(),
+            source: source.clone(),
+            admission: Arc::clone(&self.admission),
             forbid: Some(forbid),
             _place: place,
         });
         let messages = self
             .handle
-            .open_session(principal, source(&head.extensions), reader)
+            .open_session(principal, source, reader)
             .await
             .ok_or_else(|| Status::unavailable("this master is stopping"))?;
         let mut response = Response::new(Body::new(Outbound::new(messages, forbidden)));
@@ -106,10 +104,6 @@ impl Agents {
         wait_ms.set_sensitive(true);
         response.headers_mut().insert(RETURN_AFTER, wait_ms);
         Ok(response)
-    }
-
-    async fn authenticate(&self, header: Option<String>) -> Result<Option<Principal>, Status> {
-        self.authenticator.agent(header.as_deref()).await.map_err(|_| unauthenticated())
     }
 
     /// While nobody leads, agents wait here for the end of the election instead of asking again
@@ -139,7 +133,8 @@ struct Reader {
     body: Incoming,
     inbound: Inbound,
     principal: Option<Principal>,
-    authorizer: Authorizer,
+    source: SourceAddr,
+    admission: Arc<Admission>,
     /// Where the reason goes when a message is forbidden or cannot be decoded.
     forbid: Option<oneshot::Sender<Status>>,
     _place: Place,
@@ -185,9 +180,7 @@ impl Reader {
     /// Only a registration needs a permission; what follows is about the same agent.
     fn admits(&self, message: &AgentMessage) -> Result<(), Status> {
         let AgentMessage::Register(registration) = message else { return Ok(()) };
-        self.authorizer
-            .registration(self.principal.as_ref(), registration)
-            .map_err(|forbidden| Status::permission_denied(forbidden.to_string()))
+        self.admission.authorize(&self.source, self.principal.as_ref(), registration)
     }
 }
 

@@ -135,6 +135,10 @@ pub struct Registration {
     /// Executors that run, ascending.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub executors: Vec<ExecutorName>,
+    /// A random number that tells this process from one started on a copy of its work directory.
+    /// Only the leader needs it, so it is not logged. Older agents send none.
+    #[serde(skip)]
+    pub process_nonce: Option<u64>,
 }
 
 /// Agent to master.
@@ -297,6 +301,9 @@ pub enum MasterMessage {
     },
     /// Are you there?
     Ping,
+    /// A ping that also lists the public addresses of all masters. Sent after the welcome and
+    /// whenever the list changes.
+    Masters(Vec<String>),
 }
 
 /// What a refused agent does next.
@@ -306,4 +313,6 @@ pub enum Retry {
     Later,
     /// Exit with status 1.
     Never,
+    /// Another process serves a copy of this work directory: exit, and refuse to start again.
+    Duplicate,
 }

@@ -22,8 +22,8 @@ use self::reconcile::Reconcile;
 pub(super) const PATH: &str = "/api/v1/agents";
 
 /// Words after `agent` that ask for agents rather than run one.
-pub(super) const WORDS: [&str; 7] =
-    ["list", "inspect", "drain", "deactivate", "reactivate", "gone", "reconcile"];
+pub(super) const WORDS: [&str; 8] =
+    ["list", "inspect", "drain", "deactivate", "reactivate", "gone", "reconcile", "set-principal"];
 
 /// The commands of this noun.
 #[derive(Debug, Subcommand)]
@@ -57,8 +57,11 @@ pub(super) enum Command {
     /// Give up an agent for ever, with its tasks, reservations and volumes
     #[command(after_help = "Example: holdfast agent gone S0 --dry-run")]
     Gone(commands::Gone),
-    #[command(after_help = "Example: holdfast agent reconcile S0 --accept")]
+    #[command(after_help = "Example: holdfast agent reconcile S0 --keep")]
     Reconcile(Reconcile),
+    /// Move an agent to another principal: only that one can register it from then on
+    #[command(after_help = "Example: holdfast agent set-principal S0 rack-2")]
+    SetPrincipal(commands::SetPrincipal),
 }
 
 /// Runs one.
@@ -87,6 +90,7 @@ pub(super) async fn run(
             let agent = id(find(&slaves, reconcile.agent())?)?;
             reconcile.run(client, output, agent).await
         }
+        Command::SetPrincipal(command) => commands::set_principal(client, output, command).await,
         Command::Drain(drain) => commands::drain(client, output, drain).await,
         Command::Deactivate(change) => commands::deactivate(client, output, change).await,
         Command::Reactivate(change) => commands::reactivate(client, output, change).await,
@@ -218,7 +222,7 @@ async fn inspect(client: &mut Client, agent: &Value, output: Output) -> Result<(
     let entry = client.get(&format!("/api/v1/agents/{id}")).await?;
     if output.is_data() {
         let mut agent = agent.clone();
-        for key in ["status", "discrepancy", "unavailable"] {
+        for key in ["status", "discrepancy", "unavailable", "principal"] {
             agent[key] = entry[key].clone();
         }
         return print_data(output, &agent);
@@ -227,6 +231,7 @@ async fn inspect(client: &mut Client, agent: &Value, output: Output) -> Result<(
         ["id".to_owned(), id.to_owned()],
         ["state".to_owned(), agent["state"].as_str().unwrap_or_default().to_owned()],
     ];
+    facts.extend(entry["principal"].as_str().map(|it| ["principal".to_owned(), it.to_owned()]));
     facts.extend(absence(agent));
     facts.extend([
         ["address".to_owned(), address(agent).to_owned()],

@@ -53,6 +53,7 @@ pub(super) fn load(database: &Database) -> Result<Stored, LoadError> {
     let mut memory = Memory {
         agent_id: optional("agent_id", row("agent_id")?)?,
         fence: optional("fence", row("fence")?)?,
+        masters: optional("masters", row("masters")?)?.unwrap_or_default(),
         applied_seq: optional("applied", row("applied")?)?.unwrap_or_default(),
         failed_seq: optional("failed", row("failed")?)?.unwrap_or_default(),
         ..Memory::default()

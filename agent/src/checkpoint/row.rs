@@ -97,6 +97,7 @@ pub(super) fn write(transaction: &WriteTransaction, row: &Write) -> Result<(), S
     match row {
         Write::Fence(fence) => put("fence", &encode(fence))?,
         Write::AgentId(agent_id) => put("agent_id", &encode(agent_id))?,
+        Write::Masters(masters) => put("masters", &encode(masters))?,
         Write::Applied { seq, failed } => {
             put("applied", &encode(seq))?;
             put("failed", &encode(failed))?;

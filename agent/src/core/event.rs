@@ -64,6 +64,8 @@ pub(crate) enum Action {
         /// How many of them may be missing.
         pings_missed_max: u32,
     },
+    /// These are the masters that the cluster last listed.
+    Masters(Vec<String>),
     /// Give the stream up and look for a master that fits.
     Close {
         /// For the log.
@@ -101,6 +103,8 @@ pub(crate) enum Pause {
     Long,
     /// As long as the master said, at least.
     Told(Duration),
+    /// This master belongs to another cluster: the other masters may be the right ones.
+    Foreign,
 }
 
 /// One row of the checkpoint to be written or removed.
@@ -110,6 +114,8 @@ pub(crate) enum Write {
     Fence(Fence),
     /// The agent's name.
     AgentId(AgentId),
+    /// The masters' public addresses.
+    Masters(Vec<String>),
     /// Orders that are begun but not settled; replaces the ones before.
     Intents(Vec<Order>),
     /// What a batch changed in the total, entry by entry: however many reservations there are,
@@ -261,6 +267,8 @@ pub(crate) struct Memory {
     pub(crate) agent_id: Option<AgentId>,
     /// Highest fence seen.
     pub(crate) fence: Option<Fence>,
+    /// The masters' public addresses, as the cluster last listed them.
+    pub(crate) masters: Vec<String>,
     /// Last order carried out or failed.
     pub(crate) applied_seq: Seq,
     /// Last CREATE that failed.
@@ -354,6 +362,7 @@ impl fmt::Display for Write {
         match self {
             Self::Fence(fence) => write!(f, "fence {fence}"),
             Self::AgentId(agent_id) => write!(f, "agent_id {agent_id}"),
+            Self::Masters(masters) => write!(f, "masters {}", masters.join(",")),
             Self::Intents(orders) => write!(f, "intents {}", list(orders.iter().map(order))),
             Self::Entries { removed, put } => {
                 let put = put.iter().map(|(resource, count)| match count {
@@ -383,6 +392,7 @@ impl fmt::Display for Action {
                 write!(f, "registered as {agent_id}, ping every {ping_interval:?}, ")?;
                 write!(f, "{pings_missed_max} may be missed")
             }
+            Self::Masters(masters) => write!(f, "use masters {}", masters.join(",")),
             Self::Close { reason, pause } => write!(f, "close, {pause:?} pause: {reason}"),
             Self::EmptyTrash(upto) => write!(f, "empty the trash up to {upto}"),
             Self::Discrepancy { seq, here, there } => {
@@ -411,6 +421,6 @@ pub(crate) struct Identity {
 pub(crate) fn pause(retry: Retry, retry_after: Option<Duration>) -> Option<Pause> {
     match retry {
         Retry::Later => Some(retry_after.map_or(Pause::Long, Pause::Told)),
-        Retry::Never => None,
+        Retry::Never | Retry::Duplicate => None,
     }
 }

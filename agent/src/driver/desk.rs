@@ -49,6 +49,7 @@ pub(super) struct Desk {
     pub(super) steps: thread_channel::Sender<VolumeStep>,
     pub(super) trash: thread_channel::Sender<Seq>,
     pub(super) state: watch::Sender<State>,
+    pub(super) masters: watch::Sender<Vec<String>>,
     pub(super) runner: Runner,
     /// When the core's time began.
     pub(super) begun: Instant,
@@ -248,6 +249,7 @@ impl Desk {
                 self.runner.set_agent_id(agent_id.as_str());
                 self.signal(Signal::Registered { agent_id, ping_interval });
             }
+            Action::Masters(masters) => drop(self.masters.send_replace(masters)),
             Action::Close { reason, pause } => {
                 self.signal(Signal::Close { reason, pause });
                 self.leave();

@@ -73,7 +73,8 @@ pub async fn emulate(
 ) -> Result<(), String> {
     let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
     let (state_tx, state) = watch::channel(State::Recovering);
-    let handle = Handle { inputs, state };
+    let (masters_tx, masters) = watch::channel(Vec::new());
+    let handle = Handle { inputs, state, masters };
     let Place { hostname, advertise, lines, home } = place;
     let seed = home.as_ref().map_or_else(rand::random, |home| home.seed);
     let info = AgentInfo {
@@ -91,11 +92,13 @@ pub async fn emulate(
             (core, Some(ground))
         }
     };
-    let desk = Desk::new(core, ground, tell, state_tx);
+    let desk = Desk::new(core, ground, tell, (state_tx, masters_tx));
     let mut over = handle.state();
     let session = async {
         tokio::select! {
-            result = crate::sessions(&config, &lines, seed, handle, stop) => result,
+            result = crate::sessions(&config, &lines, seed, handle, stop) => {
+                result.map_err(|stop| stop.to_string())
+            }
             reason = crate::exit_reason(&mut over) => Err(reason),
         }
     };
@@ -122,6 +125,7 @@ struct Desk<T> {
     stream: Option<Stream>,
     is_registered: bool,
     state: watch::Sender<State>,
+    masters: watch::Sender<Vec<String>>,
     begun: Instant,
     /// What follows from what was just done.
     next: VecDeque<Event>,
@@ -131,7 +135,12 @@ struct Desk<T> {
 }
 
 impl<T: Fn(Told) + Send> Desk<T> {
-    fn new(core: Core, ground: Option<Ground>, tell: T, state: watch::Sender<State>) -> Self {
+    fn new(
+        core: Core,
+        ground: Option<Ground>,
+        tell: T,
+        (state, masters): (watch::Sender<State>, watch::Sender<Vec<String>>),
+    ) -> Self {
         Self {
             core,
             ground,
@@ -139,6 +148,7 @@ impl<T: Fn(Told) + Send> Desk<T> {
             stream: None,
             is_registered: false,
             state,
+            masters,
             begun: Instant::now(),
             next: VecDeque::new(),
             words: BTreeMap::new(),
@@ -266,6 +276,7 @@ impl<T: Fn(Told) + Send> Desk<T> {
                 self.signal(Signal::Registered { agent_id, ping_interval });
                 (self.tell)(Told::Registered);
             }
+            Action::Masters(masters) => drop(self.masters.send_replace(masters)),
             Action::Close { reason, pause } => {
                 self.signal(Signal::Close { reason, pause });
                 self.leave();

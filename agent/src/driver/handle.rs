@@ -110,6 +110,7 @@ pub(super) enum Input {
 pub(crate) struct Handle {
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) state: watch::Receiver<State>,
+    pub(super) masters: watch::Receiver<Vec<String>>,
 }
 
 /// The way for what happens to executors.
@@ -171,6 +172,10 @@ impl Handle {
         let (answer, done) = oneshot::channel();
         self.send(Input::Call(executor, event, answer)).await;
         done.await.unwrap_or(Err(ExecutorRefusal::Ending))
+    }
+    /// The masters that the cluster last listed, also in an earlier run of the agent.
+    pub(crate) fn masters(&self) -> Vec<String> {
+        self.masters.borrow().clone()
     }
     /// How far the driver is.
     pub(crate) fn state(&self) -> watch::Receiver<State> {

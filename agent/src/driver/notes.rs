@@ -70,6 +70,7 @@ fn note(write: &Write, counters: &mut Counters) {
                 }
             }
         }
+        Write::Masters(masters) => info!(masters = masters.join(","), "stored the list of masters"),
         Write::Volume(volume, _) => info!(%volume, "volume created"),
         Write::RemoveVolume(volume) => info!(%volume, "volume destroyed"),
         Write::Tasks(TaskWrite::Task(TaskName { framework_id, task_id }, Some(_))) => {

@@ -21,6 +21,8 @@ use resources::id::Term;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+use super::Stop;
+use super::foreign::ForeignMasters;
 use crate::config::Address;
 
 const PAUSE_FAST_MIN: Duration = Duration::from_millis(10);
@@ -33,6 +35,8 @@ const PAUSE_SLOW_MAX: Duration = Duration::from_millis(500);
 const PAUSE_UNANSWERED_MAX: Duration = Duration::from_secs(30);
 const PAUSE_REFUSED_MIN: Duration = Duration::from_millis(50);
 const PAUSE_REFUSED_MAX: Duration = Duration::from_secs(60);
+/// Each registration costs the other cluster a log entry.
+const PAUSE_FOREIGN_MIN: Duration = Duration::from_millis(100);
 /// A master that could not be reached is not followed to for this long, whoever names it.
 const HOLD_DOWN: Duration = Duration::from_millis(200);
 /// Hints followed in a row without a pause: more would be masters that point at each other.
@@ -65,6 +69,10 @@ pub(super) enum End {
     TurnedAway(String, Duration),
     /// The secret is wrong: no master will take it.
     WrongSecret(String),
+    /// This master belongs to another cluster.
+    Foreign(String),
+    /// Another agent runs on a copy of the work directory.
+    Duplicate(String),
 }
 
 /// How long an attempt may take.
@@ -79,6 +87,9 @@ pub(super) struct Patience {
 /// The search for the leader.
 #[derive(Debug)]
 pub(super) struct Seeker {
+    /// From `--master`. They are always kept: one may be a proxy, or a name that is moved later.
+    configured: Vec<Address>,
+    /// Those that the cluster has listed, then the other configured ones.
     masters: Vec<Address>,
     /// Their positions, the one that is asked next first.
     order: VecDeque<usize>,
@@ -97,10 +108,13 @@ pub(super) struct Seeker {
     refusals: u32,
     unanswered: u32,
     unreachable: BTreeMap<Address, Instant>,
+    foreign: ForeignMasters,
     /// Masters that could not be reached since the last pause or answer.
     refused_in_row: u32,
     /// The outage was told to the log.
     is_told: bool,
+    /// A master of another cluster was logged during this search.
+    has_met_foreign: bool,
     is_first: bool,
     random: StdRng,
 }
@@ -112,6 +126,7 @@ impl Seeker {
         let mut order: VecDeque<usize> = (0..masters.len()).collect();
         order.rotate_left(random.random_range(0..masters.len()));
         Self {
+            configured: masters.clone(),
             masters,
             order,
             hint: None,
@@ -125,10 +140,24 @@ impl Seeker {
             refusals: 0,
             unanswered: 0,
             unreachable: BTreeMap::new(),
+            foreign: ForeignMasters::default(),
             refused_in_row: 0,
             is_told: false,
+            has_met_foreign: false,
             is_first: true,
             random,
+        }
+    }
+
+    /// Replaces the masters that the cluster listed before.
+    pub(super) fn learn(&mut self, listed: &[String]) {
+        let mut masters: Vec<Address> = listed.iter().filter_map(|it| it.parse().ok()).collect();
+        let others = self.configured.iter().filter(|master| !masters.contains(master));
+        masters.extend(others.cloned().collect::<Vec<_>>());
+        if masters != self.masters {
+            self.order = (0..masters.len()).collect();
+            self.masters = masters;
+            self.ask_last_master_last();
         }
     }
 
@@ -164,6 +193,7 @@ impl Seeker {
         self.last = Some(target.clone());
         self.is_first = false;
         self.is_told = false;
+        self.has_met_foreign = false;
         self.since = None;
         self.hints_followed = 0;
         self.failures = 0;
@@ -171,9 +201,14 @@ impl Seeker {
         self.refusals = 0;
         self.unanswered = 0;
         self.unreachable.clear();
-        // The next search begins with the others, as they are listed: that is mostly by their ids,
-        // and of those the lowest stands for election first. Each wrong guess costs a connection.
-        if let Some(lost) = self.masters.iter().position(|master| master == target) {
+        self.foreign = ForeignMasters::default();
+        self.ask_last_master_last();
+    }
+
+    /// The next search begins with the others, as they are listed: that is mostly by their ids,
+    /// and of those the lowest stands for election first. Each wrong guess costs a connection.
+    fn ask_last_master_last(&mut self) {
+        if let Some(lost) = self.masters.iter().position(|it| Some(it) == self.last.as_ref()) {
             let others = (0..self.masters.len()).filter(|position| *position != lost);
             self.order = others.chain([lost]).collect();
         }
@@ -185,21 +220,35 @@ impl Seeker {
         target: &Address,
         end: End,
         now: Instant,
-    ) -> Result<Duration, String> {
+    ) -> Result<Duration, Stop> {
         debug!(master = %target, ?end, "session ended");
         if !matches!(end, End::Unreachable(_)) {
             self.refused_in_row = 0;
         }
+        if let End::NotLeading(leader) = &end
+            && self.may_follow(leader, target, now)
+        {
+            self.since.get_or_insert(now);
+            self.hints_followed += 1;
+            self.hint = Some(leader.clone());
+            self.foreign.redirected_by(target);
+            return Ok(Duration::ZERO);
+        }
+        self.foreign.record(target, matches!(end, End::Foreign(_)), now);
         match end {
-            End::NotLeading(leader) => {
-                if self.may_follow(&leader, target, now) {
-                    self.since.get_or_insert(now);
-                    self.hints_followed += 1;
-                    self.hint = Some(leader);
-                    return Ok(Duration::ZERO);
-                }
-                Ok(self.search(target, "does not lead", now))
+            End::NotLeading(_) => Ok(self.search(target, "does not lead", now)),
+            End::Foreign(reason) if self.foreign.covers(&self.masters) => {
+                Err(Stop::Refused(reason))
             }
+            End::Foreign(reason) => {
+                if !std::mem::replace(&mut self.has_met_foreign, true) {
+                    warn!(master = %target, reason, "foreign cluster; trying the other masters");
+                }
+                // The redirect has worked: it does not count towards a loop of redirects.
+                self.hints_followed = 0;
+                Ok(self.search(target, &reason, now).max(PAUSE_FOREIGN_MIN))
+            }
+            End::Duplicate(reason) => Err(Stop::Duplicate(reason)),
             End::Unreachable(reason) => {
                 self.unreachable.insert(target.clone(), now);
                 self.refused_in_row += 1;
@@ -230,7 +279,7 @@ impl Seeker {
                 Ok(wait.mul_f64(self.random.random_range(1.0..=1.5)))
             }
             End::WrongSecret(reason) => {
-                Err(format!("master {target} refused the credential: {reason}"))
+                Err(Stop::Refused(format!("master {target} refused the credential: {reason}")))
             }
         }
     }

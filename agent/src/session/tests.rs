@@ -151,7 +151,7 @@ impl Running {
 struct Agent {
     _folder: tempfile::TempDir,
     stop: watch::Sender<bool>,
-    session: JoinHandle<Result<(), String>>,
+    session: JoinHandle<Result<(), Stop>>,
     driver: Driver,
 }
 
@@ -173,7 +173,7 @@ impl Agent {
         Self { _folder: folder, stop, session, driver }
     }
 
-    async fn end(self) -> Result<(), String> {
+    async fn end(self) -> Result<(), Stop> {
         self.stop.send_replace(true);
         let result = self.session.await.unwrap();
         self.driver.stop().await;
@@ -233,7 +233,7 @@ async fn waits_for_a_leader() {
 async fn wrong_secret_ends_the_agent() {
     let only = Running::start(Behaviour::Deny).await;
     let agent = Agent::start(vec![only.address.clone()]);
-    let reason = agent.session.await.unwrap().unwrap_err();
+    let reason = agent.session.await.unwrap().unwrap_err().to_string();
     assert!(reason.contains("unknown principal"), "{reason}");
     agent.driver.stop().await;
 }

@@ -47,7 +47,7 @@ fn second_agent_on_a_work_directory_is_refused() {
 }
 
 #[test]
-fn work_directory_of_another_cluster_is_refused_for_ever() {
+fn master_of_another_cluster_is_never_obeyed() {
     let mut rig = Rig::new(Kind::Root);
     let batch = vec![rig.reserve(100), rig.create(&[("v1", 64)])];
     rig.start().serve(&[batch]);
@@ -55,9 +55,8 @@ fn work_directory_of_another_cluster_is_refused_for_ever() {
         let mut agent = rig.start();
         agent.step(crate::core::event::Event::Opened);
         agent.receive_from("d", MasterMessage::Ping);
-        let reason = agent.exit.as_deref().unwrap_or_default();
-        assert!(reason.contains("belongs to cluster c"), "{reason}");
-        assert!(reason.contains("for cluster d"), "{reason}");
+        assert!(!agent.sent.contains(&resources::message::AgentMessage::Pong));
+        assert_eq!(agent.exit, None, "its own masters may still be there");
     }
     assert!(rig.directory("v1").is_dir());
     assert_eq!(rig.start().total().volumes().count(), 1);

@@ -78,6 +78,7 @@ async fn wipe(ground: &mut Ground, (): &mut (), round: usize) -> anyhow::Result<
         violations.extend(ground.lost_data(agent)?);
     }
 
+    let stale_term = term(ground).await?;
     let begin = Instant::now();
     stop_masters(ground).await?;
     for dir in master_dirs(ground) {
@@ -85,6 +86,12 @@ async fn wipe(ground: &mut Ground, (): &mut (), round: usize) -> anyhow::Result<
         fs::rename(beside(&dir, "aside"), &dir)?;
     }
     ground.start_dead()?;
+    // The agents may have followed the older copy into a later term, and never go back to an
+    // earlier one. Each restart takes the right masters one term further.
+    while loss == Loss::Older && term(ground).await? < stale_term {
+        stop_masters(ground).await?;
+        start_masters(ground)?;
+    }
     let back = ground.settle(Failures::Forbidden).await?;
     violations.extend(back.violations);
     Ok(Round {
@@ -96,6 +103,14 @@ async fn wipe(ground: &mut Ground, (): &mut (), round: usize) -> anyhow::Result<
         violations,
         ..settled
     })
+}
+
+/// The leader's term.
+async fn term(ground: &Ground) -> anyhow::Result<u64> {
+    let address = ground.leader_address().await?;
+    let server = ground.workload.client.get(&address, "/api/v1/server").await;
+    let server = server.map_err(|error| anyhow::anyhow!("{error}"))?;
+    server["term"].as_u64().context("the leader does not tell its term")
 }
 
 fn masters(ground: &Ground) -> Vec<Member> {
@@ -159,8 +174,8 @@ async fn exits(ground: &mut Ground) -> anyhow::Result<Vec<String>> {
     Ok(violations)
 }
 
-/// An agent that has carried out orders which the log does not know is not let in, and that is
-/// an alarm; its process waits.
+/// An agent that has executed orders which the log does not have raises an alarm and keeps
+/// running. It gets no operations while it holds something else than the log says.
 async fn waits(ground: &Ground) -> anyhow::Result<Vec<String>> {
     let address = ground.leader_address().await?;
     let client = &ground.workload.client;

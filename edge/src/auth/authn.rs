@@ -102,6 +102,12 @@ impl Authenticator {
         if required { self.check(authorization).await.map(Some) } else { Ok(None) }
     }
 
+    /// Whether any credentials are configured. Without them nobody has a principal.
+    #[must_use]
+    pub fn has_credentials(&self) -> bool {
+        !self.credentials.is_empty()
+    }
+
     /// The principal of an agent's session. An agent that presents a credential is
     /// authenticated whenever credentials are known; one that presents none is refused only
     /// where that is asked for.

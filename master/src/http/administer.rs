@@ -11,7 +11,8 @@ use axum::response::Response;
 use proto::mesos::v1;
 use proto::mesos::v1::master::Call;
 use proto::mesos::v1::master::call::{Type, drain_agent};
-use resources::id::AgentId;
+use resources::id::{AgentId, Principal};
+use serde::Deserialize;
 
 use super::error::{Failure, Refused};
 use super::execute::until_decided;
@@ -39,6 +40,39 @@ struct Asked {
 pub(super) async fn call(app: &App, incoming: &Incoming, call: Call) -> Result<Response, Failure> {
     let options = Options::of(incoming)?;
     let asked = Asked::of(call)?;
+    incoming.asks_for(&asked.kind);
+    permitted(app, incoming, &asked)?;
+    execute(app, incoming, options, (asked.agent_id, asked.kind)).await
+}
+
+/// The body of `POST /api/v1/agents/{id}/principal`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PrincipalBody {
+    /// Must be present: `null` removes the binding.
+    #[serde(deserialize_with = "Option::deserialize")]
+    principal: Option<String>,
+}
+
+/// Moves an agent to another principal. That hands over all its volumes, so it takes the same
+/// permission as giving the agent up.
+pub(super) async fn set_principal(
+    app: &App,
+    incoming: &mut Incoming,
+    id: &str,
+) -> Result<Response, Failure> {
+    let options = Options::of(incoming)?;
+    let body = incoming.bytes().await?;
+    let body: PrincipalBody = serde_json::from_slice(&body).map_err(|error| {
+        Failure::bad_request(format!("Expecting {{\"principal\": NAME or null}}: {error}"))
+    })?;
+    if body.principal.as_ref().is_some_and(String::is_empty) {
+        return Err(Failure::bad_request("Expecting a non-empty principal, or null to remove it"));
+    }
+    let agent_id = AgentId::parse(id).map_err(|_| unknown())?;
+    let principal = body.principal.map(Principal::new);
+    let kind = CommandKind::SetAgentPrincipal { agent_id: agent_id.clone(), principal };
+    let asked = Asked { agent_id, kind, needs: &[(Action::MarkAgentGone, "move")] };
     incoming.asks_for(&asked.kind);
     permitted(app, incoming, &asked)?;
     execute(app, incoming, options, (asked.agent_id, asked.kind)).await

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::response::Response;
 use resources::form::ResourceForm;
-use resources::id::{AgentId, LogIndex};
+use resources::id::{AgentId, LogIndex, Principal};
 use resources::resource::Resource;
 use resources::time::Timestamp;
 use serde::Serialize;
@@ -134,6 +134,8 @@ pub(super) fn server(app: &App, incoming: &Incoming) -> Result<Response, Failure
 struct AgentEntry<'a> {
     id: &'a str,
     checkpoint_id: &'a str,
+    /// The only principal that may register it.
+    principal: Option<&'a str>,
     hostname: &'a str,
     address: String,
     version: &'a str,
@@ -226,6 +228,7 @@ fn entry<'a>(
     AgentEntry {
         id: agent.id.as_str(),
         checkpoint_id: agent.checkpoint_id.as_str(),
+        principal: agent.principal.as_ref().map(Principal::as_str),
         hostname: &agent.info.hostname,
         address: shapes::authority(&agent.info.host, agent.info.port),
         version: &agent.info.version,

@@ -88,11 +88,11 @@ use incoming::Incoming;
 use offers::Offers;
 use picture::{Picture, Source};
 use redirect::{Gate, Standing};
-use refusals::Refusals;
 use route::{Reach, Route};
 
 pub(crate) use answers::master_info;
 pub(crate) use incoming::Certified;
+pub(crate) use refusals::Refusals;
 pub(crate) use server::{Server, Threads, bind, serve_stream};
 pub(crate) use service::Service;
 
@@ -103,11 +103,16 @@ pub(crate) struct App {
     gate: Gate,
     counters: Counters,
     feed: Feed,
-    refusals: Refusals,
+    refusals: Arc<Refusals>,
     started: Instant,
 }
 
 impl App {
+    /// Where refused requests are recorded.
+    pub(crate) fn refusals(&self) -> Arc<Refusals> {
+        Arc::clone(&self.refusals)
+    }
+
     pub(crate) fn new(handle: Handle, config: Arc<Config>) -> Self {
         Self {
             gate: Gate::new(handle.leadership_changes()),
@@ -115,7 +120,7 @@ impl App {
             handle,
             config,
             counters: Counters::default(),
-            refusals: Refusals::default(),
+            refusals: Arc::default(),
             started: Instant::now(),
         }
     }
@@ -260,6 +265,7 @@ async fn anywhere(app: &App, route: &Route, incoming: &Incoming) -> Result<Respo
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "an arm for each route")]
 async fn of_leader(app: &App, route: &Route, incoming: &mut Incoming) -> Result<Response, Failure> {
     match route {
         Route::Operator => operator::call(app, incoming).await,
@@ -285,6 +291,7 @@ async fn of_leader(app: &App, route: &Route, incoming: &mut Incoming) -> Result<
         | Route::Members(_)
         | Route::Machine(_)
         | Route::CancelPurge(_)
+        | Route::AgentPrincipal(_)
         | Route::Reconcile(_) => write(app, route, incoming).await,
         Route::Quota
         | Route::Weights
@@ -375,6 +382,7 @@ async fn write(app: &App, route: &Route, incoming: &mut Incoming) -> Result<Resp
         Route::Members(call) => servers::change(app, incoming, *call).await,
         Route::Machine(way) => maintenance::write_machines(app, incoming, *way).await,
         Route::Reconcile(id) => reconcile::call(app, incoming, id).await,
+        Route::AgentPrincipal(id) => administer::set_principal(app, incoming, id).await,
         Route::Purges => purges::start(app, incoming).await,
         Route::CancelPurge(id) => purges::cancel(app, incoming, id).await,
         Route::Quota => quota::write(app, incoming).await,

@@ -3,6 +3,7 @@
 //! asking. Must not know how the log is read: that is `audit.rs`. Next: `audit.rs`.
 
 mod gathered;
+mod warnings;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -10,13 +11,15 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use edge::form;
-use http::{HeaderName, Method};
+use http::header::AUTHORIZATION;
+use http::{HeaderName, Method, StatusCode};
 use parking_lot::Mutex;
-use resources::id::AgentId;
+use resources::id::{AgentId, Principal};
 use resources::text::Text;
 use resources::time::Timestamp;
 
 use self::gathered::Gathered;
+use self::warnings::Warnings;
 use super::error::Failure;
 use super::incoming::Incoming;
 use super::options::{Earnest, Options};
@@ -37,7 +40,10 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// What was refused or tried since the log was last told.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(Mutex<Gathered>);
+pub(crate) struct Refusals {
+    gathered: Mutex<Gathered>,
+    warnings: Warnings,
+}
 
 /// How a request was made.
 #[derive(Debug, Clone, Copy)]
@@ -67,6 +73,13 @@ impl Manner {
 impl Refusals {
     /// Takes note of a request at its end, unless that was done with more knowledge.
     pub(super) fn note(&self, incoming: &Incoming, failure: Option<&Failure>) {
+        // Many clients send their credentials only after a first 401: that is not worth a line.
+        if matches!(failure, Some(Failure::Unauthenticated(_)))
+            && incoming.headers().contains_key(AUTHORIZATION)
+        {
+            let path = brief(incoming.head.uri.path());
+            self.warnings.refused(&incoming.source, None, &path, "wrong credential");
+        }
         if incoming.is_noted.load(Ordering::Relaxed) {
             return;
         }
@@ -78,15 +91,32 @@ impl Refusals {
         if let Some(kind) = incoming.command() {
             self.add_command(incoming, (kind, kind.agent_id()), outcome);
         } else if let Some(call) = call(incoming) {
-            self.0.lock().add(request(incoming, call, outcome));
+            self.gathered.lock().add(request(incoming, call, outcome));
         }
     }
 
     /// The same of a call that was refused before it was understood.
     pub(super) fn note_call(&self, incoming: &Incoming, call: &str, failure: &Failure) {
-        if let Some(outcome) = (Manner { is_dry: false, is_logged: false }).outcome(Some(failure)) {
-            self.0.lock().add(request(incoming, call, outcome));
+        if matches!(failure, Failure::Unauthenticated(_)) {
+            self.warnings.refused(&incoming.source, None, call, "missing or wrong credential");
         }
+        if let Some(outcome) = (Manner { is_dry: false, is_logged: false }).outcome(Some(failure)) {
+            self.gathered.lock().add(request(incoming, call, outcome));
+        }
+    }
+
+    /// Records in the audit log and the master's log that an agent was refused.
+    pub(crate) fn note_agent(
+        &self,
+        source: &SourceAddr,
+        principal: Option<&Principal>,
+        status: StatusCode,
+        reason: &str,
+    ) {
+        const CALL: &str = "REGISTER_AGENT";
+        self.warnings.refused(source, principal, CALL, reason);
+        let outcome = EdgeOutcome::Refused { status: status.as_u16(), reason: brief(reason) };
+        self.gathered.lock().add(request_of(source, principal, CALL, outcome));
     }
 
     /// The same of one operation or a transaction.
@@ -104,7 +134,7 @@ impl Refusals {
             before: some(asked.iter().flat_map(|(_, operation)| operation.consumed())),
             after: some(asked.iter().flat_map(|(_, operation)| operation.converted())),
         });
-        self.0.lock().add(EdgeRequest { subject, ..request(incoming, call, outcome) });
+        self.gathered.lock().add(EdgeRequest { subject, ..request(incoming, call, outcome) });
     }
 
     /// The same of a rule.
@@ -130,13 +160,13 @@ impl Refusals {
         let (agent_id, after) = (agent_id.cloned(), vec![brief(command)]);
         let subject = Some(Subject { agent_id, before: Vec::new(), after });
         let request = request(incoming, &audit::call_of(command), outcome);
-        self.0.lock().add(EdgeRequest { subject, ..request });
+        self.gathered.lock().add(EdgeRequest { subject, ..request });
     }
 }
 
 /// Tells the log, through whoever leads. Never returns.
 pub(crate) async fn tell(app: Arc<App>) {
-    let gathered = &app.refusals.0;
+    let gathered = &app.refusals.gathered;
     loop {
         tokio::time::sleep(TELL_INTERVAL).await;
         app.handle.take_relayed().for_each(|kind| gathered.lock().add_all(kind));
@@ -166,10 +196,19 @@ pub(super) async fn announce(app: &App, incoming: &Incoming, call: &str) {
 }
 
 fn request(incoming: &Incoming, call: &str, outcome: EdgeOutcome) -> EdgeRequest {
-    let source: &str = &incoming.source.0;
+    request_of(&incoming.source, incoming.principal.as_ref(), call, outcome)
+}
+
+fn request_of(
+    source: &SourceAddr,
+    principal: Option<&Principal>,
+    call: &str,
+    outcome: EdgeOutcome,
+) -> EdgeRequest {
+    let source: &str = &source.0;
     EdgeRequest {
         at: Timestamp::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(),
-        principal: incoming.principal.clone(),
+        principal: principal.cloned(),
         source: SourceAddr(source.rsplit_once(':').map_or(source, |(host, _)| host).into()),
         call: brief(call),
         outcome,

@@ -41,6 +41,7 @@ pub(crate) enum Route {
     Agents,
     Agent(String),
     Reconcile(String),
+    AgentPrincipal(String),
     Operations,
     Operation(String),
     Transaction,
@@ -171,6 +172,9 @@ pub(crate) fn resolve(path: &str) -> Option<Route> {
         ["api", "v1", "transactions", id] => return Some(Route::TransactionOf((*id).to_owned())),
         ["api", "v1", "purges", id] => return Some(Route::Purge((*id).to_owned())),
         ["api", "v1", "purges", id, "cancel"] => return Some(Route::CancelPurge((*id).to_owned())),
+        ["api", "v1", "agents", id, "principal"] => {
+            return Some(Route::AgentPrincipal((*id).to_owned()));
+        }
         ["api", "v1", "agents", id, "reconcile"] => {
             return Some(Route::Reconcile((*id).to_owned()));
         }
@@ -223,6 +227,7 @@ impl Route {
             | Self::Transaction
             | Self::Members(_)
             | Self::Reconcile(_)
+            | Self::AgentPrincipal(_)
             | Self::Quota
             | Self::Weights
             | Self::MaintenanceSchedule
@@ -270,6 +275,7 @@ impl Route {
             | Self::Operation(_)
             | Self::Transaction
             | Self::Reconcile(_)
+            | Self::AgentPrincipal(_)
             | Self::TransactionOf(_)
             | Self::Reservations
             | Self::Volumes
@@ -334,6 +340,7 @@ impl Route {
             | Self::Teardown
             | Self::Transaction
             | Self::Reconcile(_)
+            | Self::AgentPrincipal(_)
             | Self::Machine(_)
             | Self::CancelPurge(_)
             | Self::Members(_) => &[Method::POST],

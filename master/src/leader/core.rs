@@ -241,6 +241,7 @@ impl Core {
             Event::StreamEnded { stream_id } => self.stream_ended(&stream_id),
             Event::InboxDrained => self.inbox_drained(state),
             Event::LevelKnown { level } => self.raise_level(state, level),
+            Event::MastersKnown { addresses } => self.sessions.set_masters(addresses),
             Event::Ticked { .. } if self.office.is_none() => Vec::new(),
             Event::Ticked { has_quorum: true } => self.ticked(state, now),
             Event::Ticked { has_quorum: false } => self.quorum_lost(),

@@ -112,6 +112,7 @@ fn message_line(f: &mut fmt::Formatter<'_>, message: &MasterMessage) -> fmt::Res
         MasterMessage::Acknowledge { upto } => write!(f, "Acknowledge upto {upto}"),
         MasterMessage::SendTotal => f.write_str("SendTotal"),
         MasterMessage::Ping => f.write_str("Ping"),
+        MasterMessage::Masters(addresses) => write!(f, "Masters {}", addresses.join(",")),
         MasterMessage::Instruct(instruction) => write!(f, "Instruct {instruction}"),
         MasterMessage::Unregistered => f.write_str("Unregistered"),
         MasterMessage::Adopt { applied_seq, digest } => {

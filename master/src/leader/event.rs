@@ -284,6 +284,11 @@ pub enum Event {
         /// The highest that all of them know.
         level: u32,
     },
+    /// The public addresses of the masters, as the leader knows them now.
+    MastersKnown {
+        /// `host:port`, in the order of the masters' ids.
+        addresses: Vec<String>,
+    },
     /// Time passed.
     Ticked {
         /// Whether a quorum answered within the longest election timeout.

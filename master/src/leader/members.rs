@@ -4,7 +4,7 @@
 use std::io;
 
 use raft::{Member, MemberChange, MembershipError, ProposeError, Recorded, Stretch};
-use resources::id::LogIndex;
+use resources::id::{AgentId, CheckpointId, LogIndex, Principal};
 use resources::text::Text;
 use tokio::sync::watch;
 
@@ -46,6 +46,14 @@ impl Handle {
     #[must_use]
     pub fn acls(&self) -> watch::Receiver<Option<Text>> {
         self.node().read(Replica::acls)
+    }
+
+    /// The agent of a work directory and the principal that it is bound to, if it is bound.
+    pub(crate) fn bound_principal(&self, id: &CheckpointId) -> Option<(AgentId, Principal)> {
+        self.node().read(|replica| {
+            let (agent_id, principal) = replica.state().bound_principal(id)?;
+            Some((agent_id.clone(), principal.clone()))
+        })
     }
 
     /// The feature level in force.

@@ -319,6 +319,7 @@ impl Leader {
         });
         if self.core.term().is_some() {
             events.push(Event::Ticked { has_quorum: self.has_quorum });
+            events.push(Event::MastersKnown { addresses: self.master_addresses() });
             let level = self.node.common_level();
             if level > self.node.read(|replica| replica.state().level()) {
                 events.push(Event::LevelKnown { level });
@@ -327,6 +328,14 @@ impl Leader {
             self.assume();
         }
         self.store_cluster_id();
+    }
+
+    /// The public addresses of all members. One that this master has not met since its start is
+    /// listed under the address that it announced when it last led, if it ever did.
+    fn master_addresses(&self) -> Vec<String> {
+        let announced = |id| self.node.read(|it| it.state().advertised(id).map(str::to_owned));
+        let members = self.node.membership().into_iter();
+        members.filter_map(|member| member.advertise.or_else(|| announced(member.id))).collect()
     }
 
     /// Every master keeps the cluster's name, to tell peers of another cluster.

@@ -1,7 +1,7 @@
 //! Agents' sessions under this leader: who is live, which orders each was sent, what each
 //! reported since the last batch, when each was pinged. Soft: all of it ends with the term.
 //! Must not know queues or sockets. Next: `sessions/reports.rs`,
-//! `sessions/registering.rs`, `sessions/turns.rs`, `sessions/pings.rs`.
+//! `sessions/registering.rs`, `sessions/duplicates.rs`, `sessions/turns.rs`, `sessions/pings.rs`.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -10,6 +10,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
+mod duplicates;
 mod pings;
 mod registering;
 mod reports;
@@ -21,19 +22,19 @@ use resources::id::{AgentId, CheckpointId, Principal, Seq};
 use resources::message::{AgentMessage, ExecutorExit, Instruction, MasterMessage, Order};
 use resources::opaque::Opaque;
 use resources::task::{ExecutorName, StatusUpdate};
-use resources::text::Text;
 use resources::time::Timestamp;
 use resources::trie::Trie;
 
+use self::duplicates::{Peer, Probe};
 pub use self::pings::Pings;
 use self::reports::Reports;
 use self::turns::{Turn, TurnedAway};
 use super::event::{Action, Origin, Proposal, SessionId, SessionViews};
 use super::messages::in_messages;
-use crate::state::State;
-use crate::state::command::{Response, SourceAddr};
+use crate::state::command::{CommandKind, Response, SourceAddr};
 use crate::state::reconcile::Difference;
 use crate::state::rejection::RegistrationRefusal;
+use crate::state::{State, level};
 
 /// All sessions of the term.
 #[derive(Debug)]
@@ -58,6 +59,10 @@ pub(super) struct Sessions {
     admitting: BTreeSet<SessionId>,
     /// Agents that were turned away and are to come one after the other.
     turned_away: TurnedAway,
+    /// The masters' public addresses, as last sent to the agents.
+    masters: Vec<String>,
+    /// Whether this term has raised the alarm about agents that followed a later term.
+    has_reported_later_term: bool,
 }
 
 /// What an agent said, as far as it is not about its orders.
@@ -90,14 +95,8 @@ struct Session {
     standing: Option<Live>,
     /// What is asked of its agent as soon as it is live.
     owed: Vec<Instruction>,
-}
-
-/// Who registered on a session.
-#[derive(Debug)]
-struct Peer {
-    checkpoint_id: CheckpointId,
-    boot_counter: u64,
-    place: (Text, Text, u16),
+    /// Whether an alarm was raised about a second process on its work directory.
+    has_reported_duplicate: bool,
 }
 
 /// A session whose agent is registered.
@@ -110,6 +109,11 @@ struct Live {
     missed: u32,
     /// The last ping before which nothing was missing.
     heard_at: Timestamp,
+    /// Pings sent. The agent answers each with one pong, in order.
+    pings: u64,
+    pongs: u64,
+    /// The open check whether this agent still runs, since another process claims to be it.
+    probe: Option<Box<Probe>>,
 }
 
 impl Sessions {
@@ -126,6 +130,8 @@ impl Sessions {
             moved: BTreeMap::new(),
             admitting: BTreeSet::new(),
             turned_away: TurnedAway::new(),
+            masters: Vec::new(),
+            has_reported_later_term: false,
         }
     }
 
@@ -148,8 +154,15 @@ impl Sessions {
         principal: Option<Principal>,
         address: SourceAddr,
     ) {
-        let (peer, standing, owed) = (None, None, Vec::new());
-        self.by_id.insert(id, Box::new(Session { principal, address, peer, standing, owed }));
+        let session = Session {
+            principal,
+            address,
+            peer: None,
+            standing: None,
+            owed: Vec::new(),
+            has_reported_duplicate: false,
+        };
+        self.by_id.insert(id, Box::new(session));
     }
 
     pub(super) fn is_open(&self, id: SessionId) -> bool {
@@ -186,6 +199,8 @@ impl Sessions {
         self.moved.extend(went.map(|agent_id| (agent_id, None)));
         self.admitting.clear();
         self.holders.clear();
+        self.masters.clear();
+        self.has_reported_later_term = false;
         self.reports = Reports::default();
         self.revision += 1;
         ids.into_iter().map(Action::Close).collect()
@@ -231,7 +246,10 @@ impl Sessions {
         let agent_id = live.agent_id.clone();
         Heard::Done(match message {
             AgentMessage::Register(_) => vec![self.close(id)],
-            AgentMessage::Pong => Vec::new(),
+            AgentMessage::Pong => {
+                live.pongs += 1;
+                self.check_principal(state, id, &agent_id).into_iter().collect()
+            }
             AgentMessage::Unregister => return Heard::Farewell(agent_id),
             AgentMessage::Statuses(updates) => return Heard::Statuses(agent_id, updates),
             AgentMessage::Exited(exited) => return Heard::Exited(agent_id, exited),
@@ -266,6 +284,28 @@ impl Sessions {
                 proposal.map(|p| Action::Propose(Origin::Nobody, p)).into_iter().collect()
             }
         })
+    }
+
+    /// Binds an agent to the principal of its session, or ends the session if an operator has
+    /// moved the agent to another one. Runs at each pong, which also covers agents that connected
+    /// before the feature level rose.
+    fn check_principal(
+        &mut self,
+        state: &State,
+        id: SessionId,
+        agent_id: &AgentId,
+    ) -> Option<Action> {
+        let principal = self.by_id.get(&id)?.principal.as_ref()?;
+        match &state.agent(agent_id)?.principal {
+            Some(bound) => (bound != principal).then(|| self.close(id)),
+            None if state.level() < level::HARDENING => None,
+            None => {
+                let (agent_id, principal) = (agent_id.clone(), principal.clone());
+                let kind = Box::new(CommandKind::BindAgent { agent_id, principal });
+                let proposal = Proposal::Plain { principal: None, source: None, kind };
+                Some(Action::Propose(Origin::Nobody, proposal))
+            }
+        }
     }
 
     /// Orders of one applied entry, by agent, ascending.

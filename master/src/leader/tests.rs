@@ -140,8 +140,19 @@ impl Agent {
         agent
     }
 
+    /// The next message, or none at the end of the stream. The list of masters can come at any
+    /// tick and is skipped.
+    async fn receive(&mut self) -> Option<MasterMessage> {
+        loop {
+            let message = *within(self.hear.next()).await?.1;
+            if !matches!(message, MasterMessage::Masters(_)) {
+                return Some(message);
+            }
+        }
+    }
+
     async fn next(&mut self) -> MasterMessage {
-        *within(self.hear.next()).await.expect("the session is open").1
+        self.receive().await.expect("the session is open")
     }
 
     async fn orders(&mut self) -> Vec<Order> {
@@ -161,6 +172,7 @@ fn registration(applied: &[Operation]) -> Registration {
     Registration {
         checkpoint_id: CheckpointId::parse("w1").unwrap(),
         boot_counter: 1,
+        process_nonce: None,
         agent_id: None,
         fence: None,
         info: AgentInfo {
@@ -229,7 +241,7 @@ async fn operation_from_call_to_confirmation_and_over_a_restart() {
     let cluster_id = view.state.cluster_id().unwrap().clone();
     master.stop().await;
     assert_eq!(agent.orders().await[0].seq, Seq(2));
-    assert!(within(agent.hear.next()).await.is_none(), "the stream ends cleanly");
+    assert!(agent.receive().await.is_none(), "the stream ends cleanly");
 
     let master = Master::start_on(folder.path(), &address).await;
     let view = within(master.handle.view(Consistency::Linearizable)).await.unwrap();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use resources::collection::Resources;
 use resources::earlier::Earlier;
-use resources::id::{AgentId, CheckpointId, FrameworkId, LogIndex, Seq};
+use resources::id::{AgentId, CheckpointId, FrameworkId, LogIndex, Principal, Seq};
 use resources::message::{AgentInfo, Order, Registration};
 use resources::persistent::{PersistentMap, Shared};
 use resources::resource::Resource;
@@ -37,6 +37,8 @@ pub struct Agent {
     pub id: AgentId,
     /// Its work directory: what everything here belongs to.
     pub checkpoint_id: CheckpointId,
+    /// The only principal that may register it; none until it has authenticated.
+    pub principal: Option<Principal>,
     /// Of its last registration.
     pub boot_counter: u64,
     /// What it says of itself.
@@ -98,6 +100,7 @@ impl Agent {
         Self {
             id,
             checkpoint_id: registration.checkpoint_id.clone(),
+            principal: None,
             boot_counter: registration.boot_counter,
             info: Arc::new(registration.info.clone()),
             status: AgentStatus::Registered,

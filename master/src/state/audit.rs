@@ -87,6 +87,7 @@ impl CommandKind {
             | Self::MarkGone { agent_id }
             | Self::Deactivate { agent_id }
             | Self::Reactivate { agent_id }
+            | Self::SetAgentPrincipal { agent_id, .. }
             | Self::Drain { agent_id, .. } => Some(agent_id),
             Self::Accept { accept, .. } => Some(&accept.agent_id),
             _ => None,
@@ -114,6 +115,7 @@ impl CommandKind {
             | Self::MarkGone { .. }
             | Self::Deactivate { .. }
             | Self::Reactivate { .. }
+            | Self::SetAgentPrincipal { .. }
             | Self::Drain { .. }
             | Self::RemoveFramework { witness: None, .. }
             | Self::RecordRequests { .. } => true,
@@ -133,6 +135,7 @@ impl CommandKind {
             | Self::Return { .. }
             | Self::MarkUnreachable { .. }
             | Self::Unregister { .. }
+            | Self::BindAgent { .. }
             | Self::Forget { .. }
             | Self::CompleteDrain { .. }
             | Self::EmptyTrash { .. }

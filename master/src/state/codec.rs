@@ -29,7 +29,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use resources::id::{AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, MasterId, Seq};
+use resources::id::{
+    AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, MasterId, Principal, Seq,
+};
 use resources::message::AgentInfo;
 use resources::quota::QuotaConfig;
 use resources::resource::Resource;
@@ -209,6 +211,8 @@ struct AgentRow {
     adopts: Option<Held>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     safeguards: Vec<(VolumeName, Safeguard)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    principal: Option<Principal>,
 }
 
 /// A gone agent without what it held.
@@ -329,6 +333,7 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
     let row = AgentRow {
         id: agent.id.clone(),
         checkpoint_id: agent.checkpoint_id.clone(),
+        principal: agent.principal.clone(),
         boot_counter: agent.boot_counter,
         info: agent.info.clone(),
         status: agent.status.clone(),

@@ -322,6 +322,20 @@ pub enum CommandKind {
         /// Which.
         agent_id: AgentId,
     },
+    /// Bind an agent to the principal of its session, unless it is bound already.
+    BindAgent {
+        /// The agent.
+        agent_id: AgentId,
+        /// The principal that it authenticated as.
+        principal: Principal,
+    },
+    /// Move an agent to another principal.
+    SetAgentPrincipal {
+        /// The agent.
+        agent_id: AgentId,
+        /// The new principal; none removes the binding.
+        principal: Option<Principal>,
+    },
     /// Deactivate an agent and end its tasks.
     Drain {
         /// Which.
@@ -385,6 +399,7 @@ impl CommandKind {
             | Self::CancelPurge { .. }
             | Self::Reclaim { .. } => level::TENURE,
             Self::ChangeMembers(_) | Self::EndMemberChange { .. } => level::MEMBERS,
+            Self::BindAgent { .. } | Self::SetAgentPrincipal { .. } => level::HARDENING,
             _ => level::FIRST,
         }
     }

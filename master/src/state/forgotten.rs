@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use resources::id::{AgentId, CheckpointId, Seq};
+use resources::id::{AgentId, CheckpointId, Principal, Seq};
 use resources::message::Registration;
 use resources::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,9 @@ pub struct Forgotten {
     pub agent_id: AgentId,
     /// The last order that it confirmed; every order it was given.
     pub confirmed_seq: Seq,
+    /// The principal that it is bound to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub principal: Option<Principal>,
 }
 
 impl Presence {
@@ -78,7 +81,8 @@ impl State {
             self.agents.remove(agent_id);
             self.by_checkpoint.remove(&agent.checkpoint_id);
             let (agent_id, confirmed_seq) = (agent_id.clone(), agent.confirmed_seq);
-            let forgotten = Forgotten { agent_id: agent_id.clone(), confirmed_seq };
+            let principal = agent.principal.clone();
+            let forgotten = Forgotten { agent_id: agent_id.clone(), confirmed_seq, principal };
             self.keep_forgotten(agent.checkpoint_id.clone(), forgotten);
             effects.push(Effect::Change(Change::AgentForgotten(agent_id)));
         }
@@ -91,6 +95,7 @@ impl State {
         let forgotten = self.forgotten.get(&registration.checkpoint_id)?;
         let mut agent = Agent::admitted(forgotten.agent_id.clone(), registration, now);
         agent.presence = Presence::Unregistered { at: Timestamp::default() };
+        agent.principal.clone_from(&forgotten.principal);
         agent.confirmed_seq = forgotten.confirmed_seq;
         agent.next_seq = forgotten.confirmed_seq.next();
         Some(agent)

@@ -344,6 +344,8 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::Forget { .. }
         | CommandKind::Deactivate { .. }
         | CommandKind::Reactivate { .. }
+        | CommandKind::BindAgent { .. }
+        | CommandKind::SetAgentPrincipal { .. }
         | CommandKind::Drain { .. }
         | CommandKind::CompleteDrain { .. }
         | CommandKind::RecordRequests { .. }

@@ -22,6 +22,7 @@
 pub mod accept;
 pub mod acls;
 pub mod activation;
+mod agent_principal;
 pub mod agents;
 pub mod amendment;
 pub mod audit;
@@ -370,6 +371,12 @@ impl State {
             CommandKind::Forget { agents } => Ok(self.forget(agents)),
             CommandKind::Deactivate { agent_id } => self.deactivate(agent_id),
             CommandKind::Reactivate { agent_id } => self.reactivate(agent_id),
+            CommandKind::BindAgent { agent_id, principal } => {
+                Ok(self.bind_agent(agent_id, principal))
+            }
+            CommandKind::SetAgentPrincipal { agent_id, principal } => {
+                self.set_agent_principal(agent_id, principal.as_ref())
+            }
             CommandKind::Drain { agent_id, max_grace, mark_gone } => {
                 self.drain(now, agent_id, (*max_grace, *mark_gone))
             }

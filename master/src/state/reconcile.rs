@@ -6,12 +6,10 @@
 //! |---|---|---|---|
 //! | of another cluster, or declares the impossible | | | refused |
 //! | unknown | none | of what it declares | admitted |
-//! | unknown | some | | refused: ahead of the log |
-//! | unknown, obeyed an earlier incarnation | some | of what it declares | admitted, counts on |
-//! | unknown, obeyed an earlier incarnation | some | differs | admitted, DIVERGED |
-//! | known | after the last one given | | refused: ahead of the log |
-//! | known, obeyed an earlier incarnation | after the last one given | equal | counts on |
-//! | known, obeyed an earlier incarnation | after the last one given | differs | DIVERGED |
+//! | unknown | some | of what it declares | admitted, counts on |
+//! | unknown | some | differs | admitted, DIVERGED |
+//! | known | after the last one given | equal | counts on |
+//! | known | after the last one given | differs | DIVERGED |
 //! | known | before what it confirmed | | REGRESSED |
 //! | known, an operator chose | where it stood then | as then | told from where it counts |
 //! | known | other operations than given | | DIVERGED, nothing confirmed |
@@ -22,6 +20,9 @@
 //! | known | between | equal | confirmed |
 //! | known | any of the last three, and it declares otherwise | | rebased, or refused |
 //! | known, id thrown away, other identity | any | | superseded: the same under a new id |
+//!
+//! An agent is ahead of the log after a restore from a backup, or when masters were rolled back to
+//! older copies of their disks. Below [`level::HARDENING`] it is refused in the second case.
 //!
 //! A REGRESSED or DIVERGED agent tells its total, and each object that differs stands on record
 //! (`reconcile/difference.rs`) until an operator chooses for all of them (`reconcile/choices.rs`):
@@ -181,7 +182,7 @@ fn foreign_to(state: &State, registration: &Registration) -> Option<Registration
 
 fn compare_new(state: &State, registration: &Registration) -> Comparison {
     if registration.applied_seq > Seq(0) {
-        if state.is_from_before(registration) {
+        if state.admits_ahead(registration) {
             return Comparison::Admit;
         }
         let (applied_seq, given) = (registration.applied_seq, Seq(0));
@@ -226,7 +227,7 @@ fn reregistered(
     let (applied_seq, given) = (registration.applied_seq, known.last_given());
     let is_ahead = applied_seq > given;
     let is_open = known.status.standing() == Standing::Diverged;
-    if is_ahead && !is_open && !state.is_from_before(registration) {
+    if is_ahead && !is_open && !state.admits_ahead(registration) {
         return Err(RegistrationRefusal::AheadOfLog { applied_seq, given });
     }
     let mut agent = known.clone();
@@ -284,10 +285,22 @@ fn reregistered(
     agent.presence = Presence::Here;
     agent.unavailable = registration.unavailable.clone();
     let is_news = agent.status != known.status && !found.is_empty();
-    let alarm = is_news.then(|| format!("{}: {}", known.id, found.join(", ")));
+    let alarm = match is_ahead && !is_open && !state.is_from_before(registration) {
+        true => Some(lost_entries_alarm(known, applied_seq)),
+        false => is_news.then(|| format!("{}: {}", known.id, found.join(", "))),
+    };
     let known_as = known.id.clone();
     let lost = Lost::of(state, known, registration);
     Ok(Reregistered { agent: Box::new(agent), known_as, naming, settled, alarm, lost })
+}
+
+fn lost_entries_alarm(known: &Agent, applied_seq: Seq) -> String {
+    format!(
+        "{} has executed {applied_seq} orders and the log has {}: the masters have lost \
+         acknowledged entries, for example by starting on an old copy of a disk",
+        known.id,
+        known.last_given()
+    )
 }
 
 /// Whether an operator chose for it, and it has not heard of that.

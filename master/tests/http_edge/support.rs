@@ -189,6 +189,7 @@ impl Agent {
         let registration = Registration {
             checkpoint_id: CheckpointId::parse(format!("checkpoint-{name}")).unwrap(),
             boot_counter: 1,
+            process_nonce: None,
             agent_id: None,
             fence: None,
             info: AgentInfo {

@@ -7,11 +7,12 @@
 //! forget AGENT@SECONDS …      absent since that wall time
 //! unregister AGENT · mark-gone AGENT · deactivate AGENT · reactivate AGENT
 //! drain AGENT [grace=SECONDS] [then=gone] · complete-drain AGENT
+//! bind-agent AGENT PRINCIPAL · set-agent-principal AGENT [PRINCIPAL]
 //! ```
 
 use std::time::Duration;
 
-use resources::id::AgentId;
+use resources::id::{AgentId, Principal};
 use resources::time::Timestamp;
 
 use master::state::Away;
@@ -36,6 +37,14 @@ pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
         "mark-gone" => CommandKind::MarkGone { agent_id: agent_id() },
         "deactivate" => CommandKind::Deactivate { agent_id: agent_id() },
         "reactivate" => CommandKind::Reactivate { agent_id: agent_id() },
+        "bind-agent" => CommandKind::BindAgent {
+            agent_id: agent_id(),
+            principal: Principal::new(line.words[2]),
+        },
+        "set-agent-principal" => CommandKind::SetAgentPrincipal {
+            agent_id: agent_id(),
+            principal: line.words.get(2).copied().map(Principal::new),
+        },
         "drain" => CommandKind::Drain {
             agent_id: agent_id(),
             max_grace: line.named.get("grace").map(|text| seconds(text.parse().unwrap())),

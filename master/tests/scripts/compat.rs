@@ -177,6 +177,19 @@ fn snapshot_with_forgotten_agents() {
     check_snapshot("snapshot-1-forgotten.msgpack", &commands);
 }
 
+/// Agents that are bound to principals, one of them forgotten.
+#[test]
+fn agent_principals_of_version_1() {
+    let binding =
+        ["bind-agent c-S0 alice", "set-agent-principal c-S1 bob", "set-agent-principal c-S2"];
+    check_commands("agent-principal-1", binding.iter());
+    let agents = ["w1", "w2", "w3"].map(|name| format!("register {name} declares=cpus:4"));
+    let mut commands = vec!["form c", "raise 10"];
+    commands.extend(agents.iter().map(String::as_str).chain(binding));
+    commands.extend(["unregister c-S1", "forget c-S1@9"]);
+    check_snapshot("snapshot-1-agent-principals.msgpack", &commands);
+}
+
 /// Safeguards, the owner guard, leases and purges.
 const TENURE: [&str; 10] = [
     "safeguard c-S0 protect disk:10@ads#v1",

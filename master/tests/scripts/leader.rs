@@ -7,7 +7,8 @@
 //! rule C quota … (or weigh, maintain, down, up) [as=PRINCIPAL] [key=KEY]     as in the state
 //! scripts
 //! transact C AGENT VERB LIST | AGENT VERB LIST … [key=KEY] · wait W OP
-//! open S · close S                   a stream opens or ends
+//! open S [as=PRINCIPAL] · close S    a stream opens or ends
+//! masters ADDRESS…                   the members that the leader knows
 //! register S WORKDIR …               as in the state scripts
 //! report S UPTO [SEQ!reason …] · resend S FROM · pong S · total S SEQ LIST
 //! administer C COMMAND…              of the life of agents, in the state scripts
@@ -149,7 +150,7 @@ impl Play {
             },
             "open" => Event::SessionOpened {
                 session_id: session_id(),
-                principal: None,
+                principal: line.principal(),
                 address: SourceAddr(line.words[1].into()),
             },
             "close" => Event::SessionClosed { session_id: session_id() },
@@ -170,6 +171,9 @@ impl Play {
             "total" => {
                 said(AgentMessage::Total { applied_seq: seq(2), resources: list(line.words[3]) })
             }
+            "masters" => Event::MastersKnown {
+                addresses: line.words[1..].iter().map(ToString::to_string).collect(),
+            },
             "barrier" => Event::BarrierEnded { passed: line.words[1] == "passed" },
             "tick" => {
                 self.now = self.now + Duration::from_secs(line.words[1].parse().unwrap());

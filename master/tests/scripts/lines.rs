@@ -311,6 +311,7 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
     Registration {
         checkpoint_id: CheckpointId::parse(work_dir).unwrap(),
         boot_counter: line.number("boot", 1),
+        process_nonce: line.named.get("nonce").map(|text| text.parse().unwrap()),
         agent_id: line.named.get("id").map(|id| AgentId::parse(*id).unwrap()),
         fence,
         info: AgentInfo {

@@ -195,6 +195,7 @@ impl Play {
         let registration = Registration {
             checkpoint_id: CheckpointId::parse("w1").unwrap(),
             boot_counter: 1,
+            process_nonce: None,
             agent_id: None,
             fence: None,
             info: AgentInfo {

@@ -106,9 +106,10 @@ pub fn master_to_wire(fence: &Fence, message: &MasterMessage) -> wire::MasterEnv
                 reason: reason.clone(),
                 retry: match retry {
                     Retry::Later => refused::Retry::Later.into(),
-                    Retry::Never => refused::Retry::Never.into(),
+                    Retry::Never | Retry::Duplicate => refused::Retry::Never.into(),
                 },
                 end_tasks: *end_tasks,
+                is_duplicate: *retry == Retry::Duplicate,
                 retry_after_ms: retry_after.map(milliseconds),
             })
         }
@@ -119,7 +120,10 @@ pub fn master_to_wire(fence: &Fence, message: &MasterMessage) -> wire::MasterEnv
             FromMaster::Acknowledge(wire::Acknowledge { upto: upto.0 })
         }
         MasterMessage::SendTotal => FromMaster::SendTotal(wire::SendTotal {}),
-        MasterMessage::Ping => FromMaster::Ping(wire::Ping {}),
+        MasterMessage::Ping => FromMaster::Ping(wire::Ping::default()),
+        MasterMessage::Masters(masters) => {
+            FromMaster::Ping(wire::Ping { masters: masters.clone() })
+        }
         MasterMessage::Instruct(instruction) => tasks::instruction_to_wire(instruction),
         MasterMessage::Unregistered => FromMaster::Unregistered(wire::Unregistered {}),
         MasterMessage::Adopt { applied_seq, digest } => FromMaster::Adopt(wire::Adopt {
@@ -157,6 +161,7 @@ pub fn master_from_wire(
         }
         FromMaster::Refused(refused) => {
             let retry = match refused.retry() {
+                refused::Retry::Never if refused.is_duplicate => Retry::Duplicate,
                 refused::Retry::Never => Retry::Never,
                 refused::Retry::Later | refused::Retry::Unspecified => Retry::Later,
             };
@@ -175,7 +180,8 @@ pub fn master_from_wire(
             MasterMessage::Acknowledge { upto: Seq(upto) }
         }
         FromMaster::SendTotal(wire::SendTotal {}) => MasterMessage::SendTotal,
-        FromMaster::Ping(wire::Ping {}) => MasterMessage::Ping,
+        FromMaster::Ping(wire::Ping { masters }) if masters.is_empty() => MasterMessage::Ping,
+        FromMaster::Ping(wire::Ping { masters }) => MasterMessage::Masters(masters),
         FromMaster::Unregistered(wire::Unregistered {}) => MasterMessage::Unregistered,
         FromMaster::Adopt(wire::Adopt { applied_seq, resources_digest }) => MasterMessage::Adopt {
             applied_seq: Seq(applied_seq),
@@ -222,6 +228,7 @@ impl From<&Registration> for wire::Register {
             unavailable: list_to_wire(&registration.unavailable, Format::Post),
             tasks: registration.tasks.iter().map(Into::into).collect(),
             executors: registration.executors.iter().map(Into::into).collect(),
+            process_nonce: registration.process_nonce,
         }
     }
 }
@@ -234,6 +241,7 @@ impl TryFrom<wire::Register> for Registration {
         Ok(Self {
             checkpoint_id: id("checkpoint_id", CheckpointId::parse(register.checkpoint_id))?,
             boot_counter: register.boot_counter,
+            process_nonce: register.process_nonce,
             agent_id: id("agent_id", register.agent_id.map(AgentId::parse).transpose())?,
             fence: register.fence.map(Fence::try_from).transpose()?,
             info: register.info.ok_or(InvalidWire::Absent("info"))?.try_into()?,

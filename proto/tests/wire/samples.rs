@@ -129,6 +129,7 @@ pub(super) fn registration() -> Registration {
     Registration {
         checkpoint_id: CheckpointId::parse("cp").unwrap(),
         boot_counter: 3,
+        process_nonce: None,
         agent_id: Some(AgentId::parse("c-S0").unwrap()),
         fence: Some(fence()),
         info: AgentInfo {

@@ -1,5 +1,4 @@
-//! `holdfast agent drain|deactivate|reactivate|gone`: commands about a whole agent. Must not know
-//! how agents are listed.
+//! `holdfast agent drain|deactivate|reactivate|gone|set-principal`: commands about a whole agent.
 
 use std::time::Duration;
 
@@ -7,7 +6,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{find, id, standings};
+use super::{PATH, find, id, standings};
 use crate::cli::call::Mutating;
 use crate::cli::client::Client;
 use crate::cli::mutation::{Mutation, confirm, duration, show_dry_run};
@@ -54,6 +53,42 @@ pub(in crate::cli) struct Drain {
     /// Do not ask
     #[arg(long)]
     yes: bool,
+}
+
+/// Flags of `agent set-principal`.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct SetPrincipal {
+    #[command(flatten)]
+    change: Change,
+    /// The principal in the agent's new --credential
+    #[arg(required_unless_present = "none")]
+    principal: Option<String>,
+    /// Remove the binding; the agent is bound again when it next authenticates
+    #[arg(long, conflicts_with = "principal")]
+    none: bool,
+}
+
+pub(super) async fn set_principal(
+    client: &mut Client,
+    output: Output,
+    command: SetPrincipal,
+) -> Result<(), Failure> {
+    let SetPrincipal { change: Change { agent: name, mutation }, principal, none: _ } = command;
+    let agents = standings(client).await?;
+    // A forgotten agent is not listed, but keeps its binding: it goes by its full id.
+    let id = match find(&agents, &name) {
+        Err(_) if name.contains("-S") => name.as_str(),
+        found => id(found?)?,
+    };
+    let (path, body) = (format!("{PATH}/{id}/principal"), json!({"principal": principal}));
+    let call = Mutating { wait: Duration::ZERO, ..mutation.call(&path, &body) };
+    let accepted = client.execute(&call).await?;
+    match (mutation.is_dry_run(), output.is_data(), &principal) {
+        (true, _, _) => show_dry_run(&accepted.body.unwrap_or_default(), output),
+        (false, true, _) => print_data(output, &json!({"agent_id": id, "principal": principal})),
+        (false, false, Some(name)) => print(&format!("agent {id} belongs to principal {name}\n")),
+        (false, false, None) => print(&format!("agent {id} belongs to no principal\n")),
+    }
 }
 
 pub(super) async fn gone(

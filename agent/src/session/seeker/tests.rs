@@ -222,3 +222,36 @@ fn without_a_leader_pauses_grow_to_the_turn() {
     assert!(pauses.next().unwrap() <= PAUSE_SLOW_MIN);
     assert!(pauses.skip(10).all(|pause| (turn / 2..=turn).contains(&pause)));
 }
+
+#[test]
+fn listed_masters_replace_earlier_ones_and_come_before_the_configured_ones() {
+    let mut seeker = seeker(&["a:1", "b:1"]);
+    seeker.registered(&address("c:1"), "S0", Term(1));
+    seeker.learn(&["b:1".to_owned(), "x:1".to_owned()]);
+    seeker.learn(&["c:1".to_owned(), "d:1".to_owned(), "no address".to_owned()]);
+    assert_eq!([(); 4].map(|()| seeker.target().to_string()), ["d:1", "a:1", "b:1", "c:1"]);
+}
+
+/// Searches for a simulated minute. Returns why the agent exits, if it does.
+fn search_among(answer: impl Fn(&str) -> End) -> Option<Stop> {
+    let (mut seeker, start) = (seeker(&["a:1", "b:1", "c:1"]), Instant::now());
+    let mut now = start;
+    while now - start < Duration::from_secs(60) {
+        let target = seeker.target();
+        match seeker.next(&target, answer(&target.host), now) {
+            Ok(pause) => now += pause + Duration::from_millis(1),
+            Err(stop) => return Some(stop),
+        }
+    }
+    None
+}
+
+#[test]
+fn agent_exits_only_when_every_master_leads_to_another_cluster() {
+    let foreign = || End::Foreign("other cluster".to_owned());
+    let wiped_one = |host: &str| if host == "a" { foreign() } else { lost() };
+    assert_eq!(search_among(wiped_one), None);
+    let rebuilt =
+        |host: &str| if host == "a" { foreign() } else { End::NotLeading(address("a:1")) };
+    assert_eq!(search_among(rebuilt), Some(Stop::Refused("other cluster".to_owned())));
+}

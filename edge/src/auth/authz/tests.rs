@@ -126,6 +126,7 @@ fn registration_asks_for_static_roles_and_for_unreserved_resources() {
         Registration {
             checkpoint_id: CheckpointId::parse("k").unwrap(),
             boot_counter: 1,
+            process_nonce: None,
             agent_id: None,
             fence: None,
             resources_digest: declared.digest(),

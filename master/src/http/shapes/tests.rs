@@ -69,6 +69,7 @@ fn state() -> State {
     let registration = Registration {
         checkpoint_id: CheckpointId::parse("k").unwrap(),
         boot_counter: 1,
+        process_nonce: None,
         agent_id: None,
         fence: None,
         resources_digest: resources.digest(),

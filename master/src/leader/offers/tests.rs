@@ -79,6 +79,7 @@ fn registration(number: usize) -> Registration {
     Registration {
         checkpoint_id: CheckpointId::parse(format!("w{number}")).unwrap(),
         boot_counter: 1,
+        process_nonce: None,
         agent_id: None,
         fence: None,
         info: AgentInfo {

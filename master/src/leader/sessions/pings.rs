@@ -6,8 +6,8 @@ use std::time::Duration;
 use resources::message::MasterMessage;
 use resources::time::Timestamp;
 
-use super::super::event::Action;
-use super::Sessions;
+use super::super::event::{Action, SessionId};
+use super::{Live, Sessions};
 
 /// How often agents are pinged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +16,14 @@ pub struct Pings {
     pub interval: Duration,
     /// Unanswered ones until the session is closed.
     pub missed_max: u32,
+}
+
+impl Live {
+    /// Sends a message that the agent answers with a pong, and counts it.
+    pub(super) fn ping(&mut self, id: SessionId, message: MasterMessage) -> Action {
+        self.pings += 1;
+        Action::Send(id, Box::new(message))
+    }
 }
 
 impl Sessions {
@@ -41,9 +49,20 @@ impl Sessions {
             live.pinged_at = now;
             live.missed += 1;
             self.pinged.insert((now, id));
-            actions.push(Action::Send(id, Box::new(MasterMessage::Ping)));
+            actions.push(live.ping(id, MasterMessage::Ping));
         }
         actions
+    }
+
+    /// Sends the masters' addresses to every live agent when they have changed.
+    pub(in crate::leader) fn set_masters(&mut self, addresses: Vec<String>) -> Vec<Action> {
+        if addresses == self.masters || addresses.is_empty() {
+            return Vec::new();
+        }
+        self.masters = addresses;
+        let sessions = self.by_id.iter_mut();
+        let live = sessions.filter_map(|(id, session)| Some((*id, session.standing.as_mut()?)));
+        live.map(|(id, live)| live.ping(id, MasterMessage::Masters(self.masters.clone()))).collect()
     }
 
     /// How many sessions end at their next turn, unless they answer at last. Looks at all.
@@ -62,8 +81,8 @@ mod tests {
     use resources::message::AgentMessage;
 
     use super::*;
-    use crate::leader::event::{SessionId, SessionView};
-    use crate::leader::sessions::{Heard, Live};
+    use crate::leader::event::SessionView;
+    use crate::leader::sessions::Heard;
     use crate::state::State;
     use crate::state::command::SourceAddr;
 
@@ -81,6 +100,9 @@ mod tests {
             pinged_at: now,
             missed: 0,
             heard_at: now,
+            pings: 0,
+            pongs: 0,
+            probe: None,
         };
         sessions.by_id.get_mut(&id).unwrap().standing = Some(standing);
         sessions.pinged.insert((now, id));

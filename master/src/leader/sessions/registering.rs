@@ -1,10 +1,10 @@
 //! How a session goes live: who holds a work directory, what the log says of the agent, and
 //! what it is sent first. Next: `../messages.rs`.
 
-use std::cmp::Ordering;
+use std::ops::ControlFlow;
 
 use resources::id::{AgentId, Seq, Term};
-use resources::message::{AgentInfo, Fence, MasterMessage, Order, Registration};
+use resources::message::{Fence, MasterMessage, Order, Registration};
 use resources::time::Timestamp;
 
 use super::super::event::{Action, Origin, Proposal, SessionId, SessionView};
@@ -28,12 +28,17 @@ impl Sessions {
         if session.peer.is_some() {
             return vec![self.close(id)];
         }
-        // Terms of another incarnation are other terms: a restored cluster begins with lower ones.
-        let is_later =
-            |fence: &Fence| fence.incarnation == state.incarnation() && fence.term > term;
-        if registration.fence.as_ref().is_some_and(is_later) {
+        // Terms are comparable only within one cluster and incarnation.
+        let is_later = |fence: &&Fence| {
+            Some(&fence.cluster_id) == state.cluster_id()
+                && fence.incarnation == state.incarnation()
+                && fence.term > term
+        };
+        if let Some(fence) = registration.fence.as_ref().filter(is_later) {
             let reason = format!("this master leads term {term}, the agent obeyed a later one");
-            return self.refuse(id, reason, Turn::LATER);
+            let mut actions = self.refuse(id, reason, Turn::LATER);
+            actions.extend(self.report_later_term(term, fence.term));
+            return actions;
         }
         if state.is_restored() {
             // The log ends before what the agent may have done: first it has to say so.
@@ -41,10 +46,11 @@ impl Sessions {
             return self.refuse(id, reason, Turn::LATER);
         }
         let peer = Peer::new(&registration);
-        if let Some(actions) = self.contend(id, &peer, state) {
-            return actions;
-        }
-        let mut actions = self.take_over(id, peer);
+        let mut actions = match self.contend(state, id, &peer, now) {
+            ControlFlow::Break(actions) => return actions,
+            ControlFlow::Continue(actions) => actions,
+        };
+        actions.extend(self.take_over(id, peer));
         actions.extend(match compare(state, &registration) {
             Comparison::Unchanged { agent_id, standing } => {
                 self.go_live(state, id, (agent_id, standing), now)
@@ -78,41 +84,19 @@ impl Sessions {
         actions
     }
 
-    /// Two sessions on one work directory: the later start of the agent wins. The same start
-    /// from the same place is the same process on a new stream; from another place the disk
-    /// was cloned, and neither may go on. So it was when an earlier start still lives elsewhere.
-    fn contend(&mut self, id: SessionId, peer: &Peer, state: &State) -> Option<Vec<Action>> {
-        let holder = *self.holders.get(&peer.checkpoint_id)?;
-        let held = self.by_id.get(&holder)?.peer.as_ref()?;
-        let ((_, one, its_port), (_, other, port)) = (&held.place, &peer.place);
-        let age = peer.boot_counter.cmp(&held.boot_counter);
-        let is_same_place = peer.place == held.place;
-        if age == Ordering::Greater || age == Ordering::Equal && is_same_place {
+    /// Raises one alarm per term about an agent that has followed a later term. Usually this
+    /// master was deposed, and then the proposal never commits. If it does, a quorum has forgotten
+    /// that later term.
+    fn report_later_term(&mut self, ours: Term, theirs: Term) -> Option<Action> {
+        if std::mem::replace(&mut self.has_reported_later_term, true) {
             return None;
         }
-        if is_same_place {
-            // No two processes have one address: the later start is dead and its disk was put
-            // back, or these are the last words of the earlier one. The pings will tell.
-            let reason = "a later start of the agent at this address still has its session";
-            return Some(self.refuse(id, reason.to_owned(), Turn::LATER));
-        }
         let text = format!(
-            "two agents on one work directory {}: {one}:{its_port} and {other}:{port}",
-            peer.checkpoint_id
+            "an agent has followed term {theirs} and the masters are at term {ours}: they run on \
+             old copies of their disks. Put the newer disks back, or take a backup and restore \
+             it, which lets the agents register"
         );
-        let mut actions = if age == Ordering::Less {
-            self.refuse(id, "the agent has been started again elsewhere".to_owned(), Turn::NEVER)
-        } else {
-            [holder, id]
-                .into_iter()
-                .flat_map(|it| self.refuse(it, text.clone(), Turn::NEVER))
-                .collect()
-        };
-        if let Some(agent) = state.agent_of(&peer.checkpoint_id) {
-            let proposal = Proposal::RaiseAlarm { agent_id: Some(agent.id.clone()), text };
-            actions.push(Action::Propose(Origin::Nobody, proposal));
-        }
-        Some(actions)
+        Some(Action::Propose(Origin::Nobody, Proposal::RaiseAlarm { agent_id: None, text }))
     }
 
     /// Opening a new session discards everything unread on the old.
@@ -180,12 +164,15 @@ impl Sessions {
         let Some(agent) = state.agent(&agent_id) else { return vec![self.close(id)] };
         let orders: Vec<Order> = agent.outstanding(Seq(0)).collect();
         let owed = std::mem::take(&mut session.owed);
-        session.standing = Some(Live {
+        let live = session.standing.insert(Live {
             agent_id: agent_id.clone(),
             sent_upto: orders.last().map_or(agent.last_given(), |order| order.seq),
             pinged_at: now,
             missed: 0,
             heard_at: now,
+            pings: 0,
+            pongs: 0,
+            probe: None,
         });
         let mut messages = vec![MasterMessage::Welcome {
             agent_id: agent_id.clone(),
@@ -201,6 +188,11 @@ impl Sessions {
             Standing::Diverged | Standing::Regressed => messages.push(MasterMessage::SendTotal),
         }
         messages.extend(owed.into_iter().map(MasterMessage::Instruct));
+        let send = |message| Action::Send(id, Box::new(message));
+        let mut actions: Vec<Action> = messages.into_iter().map(send).collect();
+        if !self.masters.is_empty() {
+            actions.push(live.ping(id, MasterMessage::Masters(self.masters.clone())));
+        }
         let view = SessionView { connected_at: now, address: session.address.clone() };
         self.pinged.insert((now, id));
         self.views.live.insert(agent_id.clone(), view);
@@ -208,8 +200,7 @@ impl Sessions {
         self.moved.insert(agent_id.clone(), None);
         self.revision += 1;
         self.live.insert(agent_id, id);
-        let send = |message| Action::Send(id, Box::new(message));
-        messages.into_iter().map(send).collect()
+        actions
     }
 }
 
@@ -237,16 +228,5 @@ impl Sessions {
             Standing::Diverged | Standing::Regressed => messages.push(MasterMessage::SendTotal),
         }
         messages.into_iter().map(|message| Action::Send(id, Box::new(message))).collect()
-    }
-}
-
-impl Peer {
-    fn new(registration: &Registration) -> Self {
-        let AgentInfo { hostname, host, port, .. } = &registration.info;
-        Self {
-            checkpoint_id: registration.checkpoint_id.clone(),
-            boot_counter: registration.boot_counter,
-            place: (hostname.as_str().into(), host.as_str().into(), *port),
-        }
     }
 }

@@ -26,7 +26,11 @@ pub(super) struct Turn {
 
 impl Turn {
     pub(super) const LATER: Self = Self { retry: Retry::Later, end_tasks: false, after: None };
-    pub(super) const NEVER: Self = Self { retry: Retry::Never, end_tasks: false, after: None };
+    pub(super) const DUPLICATE: Self = Self { retry: Retry::Duplicate, ..Self::LATER };
+
+    pub(super) const fn after(delay: Duration) -> Self {
+        Self { after: Some(delay), ..Self::LATER }
+    }
 
     pub(super) const fn refused(self, reason: String) -> MasterMessage {
         let Self { retry, end_tasks, after } = self;
@@ -58,7 +62,7 @@ impl TurnedAway {
         let latest = now + TURN_MAX;
         let at = self.free_at.max(soonest).min(latest);
         self.free_at = at + Duration::from_secs(1) / TURNS_PER_SECOND;
-        Turn { after: Some(at.since(now)), ..Turn::LATER }
+        Turn::after(at.since(now))
     }
 }
 

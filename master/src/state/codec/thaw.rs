@@ -317,6 +317,7 @@ impl OpenAgent {
         let mut agent = Agent {
             id: row.id,
             checkpoint_id: row.checkpoint_id,
+            principal: row.principal,
             boot_counter: row.boot_counter,
             base: Arc::new(row.info.resources.iter().collect()),
             info: row.info,

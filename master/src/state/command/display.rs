@@ -81,6 +81,13 @@ impl fmt::Display for CommandKind {
             }
             Self::Deactivate { agent_id } => write!(f, "deactivate {agent_id}"),
             Self::Reactivate { agent_id } => write!(f, "reactivate {agent_id}"),
+            Self::BindAgent { agent_id, principal } => {
+                write!(f, "bind-agent {agent_id} to {principal}")
+            }
+            Self::SetAgentPrincipal { agent_id, principal } => {
+                write!(f, "set-agent-principal {agent_id}")?;
+                principal.iter().try_for_each(|principal| write!(f, " to {principal}"))
+            }
             Self::Drain { agent_id, max_grace, mark_gone } => {
                 write!(f, "drain {agent_id}")?;
                 max_grace.map_or(Ok(()), |grace| write!(f, " within {grace:?}"))?;

@@ -1,13 +1,13 @@
-//! Masters that were restored from a backup: their log ends before what agents did since. Each
-//! incarnation of the cluster has a higher number than those before; an agent that comes from an
-//! earlier one may be ahead of the log, which under one incarnation cannot be. Next: `running.rs`.
+//! Agents that are ahead of the log. A restore from a backup starts a new incarnation of the
+//! cluster, with a higher number, so an agent from an earlier one is expected to be ahead. Within
+//! one incarnation it can only be ahead if the masters have lost entries.
 
 use resources::id::{AgentId, Incarnation, Seq};
 use resources::message::Registration;
 
-use super::super::State;
 use super::super::agents::{Agent, AgentStatus};
 use super::super::command::{Effect, Response};
+use super::super::{State, level};
 use super::Held;
 
 impl State {
@@ -27,10 +27,16 @@ impl State {
         registration.fence.as_ref().is_some_and(|fence| fence.incarnation < self.incarnation)
     }
 
+    /// Whether an agent may register although it has executed orders that this log does not have.
+    pub(super) fn admits_ahead(&self, registration: &Registration) -> bool {
+        self.level >= level::HARDENING || self.is_from_before(registration)
+    }
+
     /// The id that a new agent had in the part of the log that is lost, if nobody has it now. It
     /// is not given again.
     pub(in crate::state) fn former_id(&mut self, registration: &Registration) -> Option<AgentId> {
-        let id = registration.agent_id.clone().filter(|_| self.is_from_before(registration))?;
+        let was_lost = self.is_from_before(registration) || registration.applied_seq > Seq(0);
+        let id = registration.agent_id.clone().filter(|_| was_lost)?;
         let prefix = format!("{}-S", self.cluster_id.as_ref()?);
         let number: u64 = id.as_str().strip_prefix(&prefix)?.parse().ok()?;
         let is_taken = self.agents.contains_key(&id)

@@ -140,7 +140,7 @@ impl RegistrationRefusal {
         match self {
             Self::NoCluster => "Wait until the cluster has its first leader",
             Self::OtherCluster { .. } => {
-                "Point the agent at its own cluster, or give it a new work directory"
+                "Point the agent at its own cluster, or move it to this one with --join-cluster"
             }
             Self::NewerIncarnation { .. } | Self::AheadOfLog { .. } => {
                 "Look at the alarms: the masters are older than the agent"
