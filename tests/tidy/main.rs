@@ -87,11 +87,28 @@ struct Source {
 }
 
 impl Source {
-    /// Lines of code with their numbers: no comments, and nothing behind `#[cfg(test)]`.
+    /// Every line with its number, and whether it belongs to an item under `#[cfg(test)]`. Relies
+    /// on rustfmt: an item ends at the first line of its own indentation that ends in `;` or `}`.
+    fn lines(&self) -> impl Iterator<Item = (usize, &str, bool)> {
+        let indentation = |line: &str| line.len() - line.trim_start().len();
+        let mut open_item = None;
+        self.text.lines().zip(1..).map(move |(line, number)| {
+            if open_item.is_none() && line.trim() == "#[cfg(test)]" {
+                open_item = Some(indentation(line));
+            }
+            let is_test_item = open_item.is_some();
+            let is_comment = line.trim_start().starts_with("//");
+            if open_item == Some(indentation(line)) && line.ends_with([';', '}']) && !is_comment {
+                open_item = None;
+            }
+            (number, line, is_test_item)
+        })
+    }
+
+    /// Lines of code with their numbers, without comments and items under `#[cfg(test)]`.
     fn code(&self) -> impl Iterator<Item = (usize, &str)> {
-        let lines = self.text.lines().enumerate().map(|(number, line)| (number + 1, line));
-        let before_tests = lines.take_while(|(_, line)| line.trim() != "#[cfg(test)]");
-        before_tests.map(|(number, line)| (number, line.split("//").next().unwrap_or_default()))
+        let lines = self.lines().filter(|(_, _, is_test_item)| !is_test_item);
+        lines.map(|(number, line, _)| (number, line.split("//").next().unwrap_or_default()))
     }
 
     /// Whether it is compiled for tests only: it then may read files and sleep no more than any.
@@ -148,6 +165,13 @@ fn assert_none(what: &str, found: &[String]) {
 }
 
 #[test]
+fn code_after_a_test_item_is_checked() {
+    let text = "a\n#[cfg(test)]\nmod tests;\nb\n    #[cfg(test)]\n    fn f() {\n        x;\n    }\nc";
+    let source = Source { path: String::new(), text: text.to_owned() };
+    assert_eq!(source.code().collect::<Vec<_>>(), [(1, "a"), (4, "b"), (9, "c")]);
+}
+
+#[test]
 fn files_open_with_their_purpose_and_fit_a_reader() {
     let mut found = Vec::new();
     for source in sources() {
@@ -201,17 +225,12 @@ fn tests_wait_for_states_and_never_sleep() {
         source.path.contains("tests/sim") || source.path.ends_with("tests/support/faulty.rs")
     };
     for source in sources().iter().filter(|source| !is_simulated(source)) {
-        let first = if source.is_test() {
-            0
-        } else {
-            let begin = source.text.lines().position(|line| line.trim() == "#[cfg(test)]");
-            begin.unwrap_or(usize::MAX)
-        };
-        for (number, line) in source.text.lines().enumerate().skip(first) {
+        let tests = source.lines().filter(|(_, _, is_test_item)| *is_test_item || source.is_test());
+        for (number, line, _) in tests {
             let is_comment = line.trim_start().starts_with("//");
             let is_text = line.contains('"');
             if line.contains(sleep) && !line.contains(poll) && !is_comment && !is_text {
-                found.push(format!("{}:{}: {}", source.path, number + 1, line.trim()));
+                found.push(format!("{}:{number}: {}", source.path, line.trim()));
             }
         }
     }

@@ -1,0 +1,109 @@
+# shellcheck shell=bash
+# Shared by .ci/run and .ci/full. Both source it from the root of the repository.
+
+# A test that lacks a tool or a right fails instead of being skipped.
+export REQUIRE_ALL_TESTS=1
+
+holdfast=$PWD/target/debug/holdfast
+scratch=$(mktemp -d)
+
+cleanup() {
+  local cluster
+  for cluster in "$scratch"/*/cluster.json; do
+    [ ! -e "$cluster" ] || "$holdfast" dev stop --dir "${cluster%/*}" >/dev/null 2>&1 || true
+  done
+  rm -rf "$scratch"
+}
+trap cleanup EXIT
+
+step() { printf '\n== %d:%02d  %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*"; }
+
+# within MINUTES COMMAND...: runs the command, and names it if it hangs.
+within() {
+  local minutes=$1 code=0
+  shift
+  timeout --kill-after=10 "${minutes}m" "$@" || code=$?
+  [ "$code" != 124 ] || echo "timed out after $minutes minutes: $*"
+  return "$code"
+}
+
+# install_packages PACKAGE...: installs the Debian packages that are missing.
+install_packages() {
+  local package missing=()
+  for package in "$@"; do
+    dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q ' installed$' ||
+      missing+=("$package")
+  done
+  [ ${#missing[@]} != 0 ] || return 0
+  apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends "${missing[@]}"
+}
+
+# Installs everything that the tests use besides cargo. Python tools go into a virtual environment.
+install_tools() {
+  cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
+  cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+  install_packages bsdutils curl e2fsprogs iproute2 jq libnss-wrapper nftables openssl prometheus \
+    python3-venv shellcheck unzip xz-utils
+  python3 -m venv target/ci-venv
+  target/ci-venv/bin/pip install --quiet --disable-pip-version-check pyyaml ruff mypy
+  export PATH=$PWD/target/ci-venv/bin:$PATH
+}
+
+# start_cluster NAME FLAGS...: starts a local cluster on the first free block of ports.
+start_cluster() {
+  local dir=$scratch/$1 port
+  shift
+  for port in 14050 16050 18050 20050 22050; do
+    # `dev` refuses a port that is taken before it starts anything.
+    if "$holdfast" dev --detach --dir "$dir" --port "$port" "$@"; then
+      return
+    fi
+    [ ! -e "$dir/cluster.json" ] || break
+  done
+  tail -n 5 "$dir"/*.log || true
+  echo "cannot start a local cluster"
+  exit 1
+}
+
+stop_cluster() { "$holdfast" dev stop --dir "$scratch/$1"; }
+
+# drill CLUSTER ARGUMENTS...: runs a drill. It fails on a violation, and if it skipped a part.
+drill() {
+  local dir=$scratch/$1 report=$scratch/drill.txt
+  shift
+  if ! within 15 "$holdfast" drill "$@" --dir "$dir" 2>&1 | tee "$report" ||
+    grep -q '^ *skipped: ' "$report"; then
+    tail -n 40 "$dir"/*.log || true
+    # Repeated, so that the verdict comes after the logs.
+    tail -n 20 "$report"
+    exit 1
+  fi
+}
+
+# run_drills FACTOR: each drill for the least number of rounds that covers its cases, times FACTOR.
+run_drills() {
+  local factor=$1
+  start_cluster masters
+  drill masters leader-kill --rounds $((3 * factor))
+  drill masters framework-failover --rounds $((3 * factor)) --tasks 12
+  stop_cluster masters
+
+  # These masters give up on an agent quickly, so that the drills need not wait.
+  start_cluster agents --master-flag allocation-interval=100ms \
+    --master-flag agent-ping-timeout=1secs --master-flag max-agent-ping-timeouts=2
+  drill agents agent-kill-mid-operation --rounds $((5 * factor))
+  drill agents agent-reboot --rounds $((3 * factor))
+  drill agents agent-partition --rounds $((10 * factor))
+  drill agents stale-checkpoint --rounds $((4 * factor))
+  drill agents masters-wiped --rounds $((2 * factor))
+  drill agents disk-full --rounds $((8 * factor))
+  stop_cluster agents
+}
+
+# simulate SEEDS: `--workspace` and `--test wire` select the same features as the test run does, so
+# nothing is built again.
+simulate() {
+  SIM_SEEDS=$1 SIM_JOBS=2 cargo test --locked --workspace --test sim --test wire -- \
+    --exact storms --nocapture
+}
