@@ -65,6 +65,7 @@ row() {
   is_wanted "$client" || return 0
   if [ -e "$installed/missing/$language" ]; then
     result="left out: $(cat "$installed/missing/$language")"
+    [ -z "${REQUIRE_ALL_TESTS:-}" ] || echo "$result" >"$log.failed"
   elif ! "$@" >"$log" 2>&1; then
     result=FAILED
     mv "$log" "$log.failed"

@@ -18,6 +18,13 @@ stop() {
 }
 trap stop EXIT
 
+# Ends the run early. That is a failure where no test may be skipped.
+leave_out() {
+  echo "left out: $1"
+  [ -z "${REQUIRE_ALL_TESTS:-}" ] || exit 1
+  exit 0
+}
+
 # The newest interpreter that can build what pymesos needs, or any.
 find_python() {
   local python
@@ -31,14 +38,12 @@ find_python() {
 
 python=$(find_python)
 if [ -z "$python" ]; then
-  echo "left out: clients of zk:// need Python"
-  exit
+  leave_out "clients of zk:// need Python"
 fi
 "$python" -m venv "$dir/venv"
 install() { "$dir/venv/bin/pip" install -q --disable-pip-version-check "$@"; }
 if ! install "$(grep kazoo requirements.txt)"; then
-  echo "left out: clients of zk://, because kazoo cannot be installed"
-  exit
+  leave_out "clients of zk://, because kazoo cannot be installed"
 fi
 has_pymesos=yes
 # Old packages: they take the build's tools from here.
@@ -66,8 +71,7 @@ client() {
 client detect.py "$rounds"
 client garbage.py
 if [ -z "$has_pymesos" ]; then
-  echo "left out: pymesos, which cannot be installed: $(tail -n 1 "$dir/pip.log")"
-  exit
+  leave_out "pymesos, which cannot be installed: $(tail -n 1 "$dir/pip.log")"
 fi
 client keep.py zk "$rounds"
 client keep.py one "$rounds"
@@ -76,8 +80,7 @@ command -v haproxy >/dev/null ||
   { apt-get update && apt-get install -y --no-install-recommends haproxy; } >"$dir/apt.log" 2>&1 ||
   true
 if ! command -v haproxy >/dev/null; then
-  echo "left out: pymesos behind a proxy, because haproxy cannot be installed"
-  exit
+  leave_out "pymesos behind a proxy, because haproxy cannot be installed"
 fi
 # behind_proxy FRONT EDITS...: the configuration of the guide, with the addresses of this cluster.
 behind_proxy() {
