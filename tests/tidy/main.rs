@@ -166,7 +166,8 @@ fn assert_none(what: &str, found: &[String]) {
 
 #[test]
 fn code_after_a_test_item_is_checked() {
-    let text = "a\n#[cfg(test)]\nmod tests;\nb\n    #[cfg(test)]\n    fn f() {\n        x;\n    }\nc";
+    let text =
+        "a\n#[cfg(test)]\nmod tests;\nb\n    #[cfg(test)]\n    fn f() {\n        x;\n    }\nc";
     let source = Source { path: String::new(), text: text.to_owned() };
     assert_eq!(source.code().collect::<Vec<_>>(), [(1, "a"), (4, "b"), (9, "c")]);
 }

@@ -86,8 +86,10 @@ pub(super) async fn set_principal(
     match (mutation.is_dry_run(), output.is_data(), &principal) {
         (true, _, _) => show_dry_run(&accepted.body.unwrap_or_default(), output),
         (false, true, _) => print_data(output, &json!({"agent_id": id, "principal": principal})),
-        (false, false, Some(name)) => print(&format!("agent {id} belongs to principal {name}\n")),
-        (false, false, None) => print(&format!("agent {id} belongs to no principal\n")),
+        (false, false, Some(name)) => {
+            print_line(&format!("agent {id} belongs to principal {name}"))
+        }
+        (false, false, None) => print_line(&format!("agent {id} belongs to no principal")),
     }
 }
 

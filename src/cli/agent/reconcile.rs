@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::super::call::{Key, Mutating};
 use super::super::client::Client;
 use super::super::mutation::{Mutation, confirm};
-use super::super::output::{Output, print, print_data};
-use super::super::{refusal, resource};
+use super::super::output::{Output, print, print_data, print_line};
+use super::super::{escape, refusal, resource};
 use crate::exit::{DETAIL, Failure};
 
 /// How often an agent that is waited for is looked at.
@@ -99,7 +99,7 @@ impl Reconcile {
         } else {
             for key in ["adopted", "forgotten", "recreated"] {
                 for form in answer[key].as_array().into_iter().flatten() {
-                    print(&format!("{key}: {}\n", resource::read(form)?))?;
+                    print_line(&format!("{key}: {}", resource::read(form)?))?;
                 }
             }
         }
@@ -129,7 +129,7 @@ async fn settled(client: &mut Client, path: &str) -> Result<(), Failure> {
 
 /// What differs, for people.
 pub(super) fn text(discrepancy: &Value) -> Result<String, Failure> {
-    let word = |key: &str| discrepancy[key].as_str().unwrap_or_default().to_owned();
+    let word = |key: &str| escape::line(discrepancy[key].as_str().unwrap_or_default());
     let mut text = format!("{}\n", word("standing"));
     for (key, what) in [
         ("foreign", "the agent holds it, the masters do not know it"),
@@ -137,9 +137,10 @@ pub(super) fn text(discrepancy: &Value) -> Result<String, Failure> {
     ] {
         for object in discrepancy[key].as_array().into_iter().flatten() {
             let (name, form) = (&object["name"], &object["resource"]);
-            let name = name.as_str().unwrap_or_default();
-            text.push_str(&format!("{name}: {}\n{DETAIL}{what}\n", resource::read(form)?));
-            let step = object["next_step"].as_str().unwrap_or_default();
+            let name = escape::line(name.as_str().unwrap_or_default());
+            let resource = escape::line(resource::read(form)?);
+            text.push_str(&format!("{name}: {resource}\n{DETAIL}{what}\n"));
+            let step = escape::line(object["next_step"].as_str().unwrap_or_default());
             text.push_str(&format!("{DETAIL}{step}\n"));
         }
     }
