@@ -1,6 +1,6 @@
-//! Idempotency keys: which command a key named, and what it came to, for at least an hour of
-//! cluster time. Entries go only from the front of their age, so that a younger one is never
-//! forgotten for an older. Must not know what commands do. Next: `operations.rs`.
+//! Idempotency keys: which command a key named, and what it came to. A key is kept for an hour of
+//! cluster time, or for five minutes when the table is crowded; the oldest always goes first.
+//! Must not know what commands do. Next: `operations.rs`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +15,7 @@ use thiserror::Error;
 use super::codec::{digest, encoded_bytes};
 use super::command::{Command, CommandKind, Response};
 use super::rejection::Rejection;
-use super::{Moment, limits};
+use super::{Moment, level, limits};
 
 /// A caller's own name for a command, so that a repeat is answered and not executed again. 1 to
 /// [`limits::KEY_BYTES_MAX`] bytes without control characters, scoped to the principal.
@@ -146,16 +146,36 @@ pub struct KeyTable {
     entries: PersistentMap<KeyName, Arc<KeyEntry>>,
     /// Oldest first.
     by_age: PersistentMap<u64, Arc<KeyEntry>>,
-    usage: PersistentMap<Option<Principal>, Usage>,
-    all: Usage,
+    usage: PersistentMap<Option<Principal>, KeyUsage>,
+    all: KeyUsage,
     next: u64,
 }
 
 /// What keys take.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Usage {
-    keys: u64,
-    bytes: u64,
+pub struct KeyUsage {
+    /// Their number.
+    pub keys: u64,
+    /// The encoded size of their entries.
+    pub bytes: u64,
+}
+
+/// Bounds of the table.
+#[derive(Debug, Clone, Copy)]
+pub struct KeyLimits {
+    /// From here on, keys expire after [`limits::KEY_RETENTION_MIN`]. It is below the other two,
+    /// so that only younger keys can fill the table.
+    pub crowded: Option<KeyUsage>,
+    /// New keys of one principal, or of all callers without one, are refused from here on.
+    pub principal: KeyUsage,
+    /// All new keys are refused from here on.
+    pub cluster: KeyUsage,
+}
+
+impl KeyLimits {
+    pub(super) const fn at(level: u32) -> &'static Self {
+        if level >= level::HARDENING { &limits::KEYS } else { &limits::KEYS_BEFORE_HARDENING }
+    }
 }
 
 /// A key's command before it is decided.
@@ -169,16 +189,19 @@ pub(super) enum Looked {
 
 impl KeyTable {
     /// Forgets what is older than promised, a bounded number at a time.
-    pub(super) fn expire(&mut self, clock: Timestamp) {
+    pub(super) fn expire(&mut self, clock: Timestamp, bounds: &KeyLimits) {
         for _ in 0..limits::KEYS_EXPIRED_AT_ONCE_MAX {
             let Some((number, entry)) = self.by_age.first() else { return };
-            if clock.since(entry.clock) <= limits::KEY_RETENTION {
+            let is_crowded = bounds.crowded.is_some_and(|crowded| !self.all.is_below(crowded));
+            let retention =
+                if is_crowded { limits::KEY_RETENTION_MIN } else { limits::KEY_RETENTION };
+            if clock.since(entry.clock) <= retention {
                 return;
             }
             let (number, entry) = (*number, Arc::clone(entry));
             self.by_age.remove_mut(&number);
             self.entries.remove_mut(&entry.name);
-            let cost = Usage { keys: 1, bytes: encoded_bytes(&*entry) };
+            let cost = KeyUsage { keys: 1, bytes: encoded_bytes(&*entry) };
             self.all.subtract(cost);
             let principal = &entry.name.principal;
             if let Some(usage) = self.usage.get_mut(principal) {
@@ -191,7 +214,12 @@ impl KeyTable {
     }
 
     /// What is known of a command's key.
-    pub(super) fn look_up(&self, name: &KeyName, command: &Command) -> Result<Looked, Rejection> {
+    pub(super) fn look_up(
+        &self,
+        name: &KeyName,
+        command: &Command,
+        bounds: &KeyLimits,
+    ) -> Result<Looked, Rejection> {
         let digest = body_digest(command);
         if let Some(entry) = self.entries.get(name) {
             if entry.digest == digest {
@@ -201,12 +229,8 @@ impl KeyTable {
         }
         let own = self.usage.get(&name.principal).copied().unwrap_or_default();
         let caller = KeyQuota::Caller(name.principal.clone());
-        own.within(
-            caller,
-            limits::KEYS_PER_PRINCIPAL_MAX,
-            limits::OUTCOME_BYTES_PER_PRINCIPAL_MAX,
-        )?;
-        self.all.within(KeyQuota::Cluster, limits::KEYS_MAX, limits::OUTCOME_BYTES_MAX)?;
+        own.within(caller, bounds.principal)?;
+        self.all.within(KeyQuota::Cluster, bounds.cluster)?;
         Ok(Looked::Fresh(digest))
     }
 
@@ -250,7 +274,7 @@ impl KeyTable {
     /// Puts an entry in its place.
     pub(super) fn insert(&mut self, entry: KeyEntry) {
         let entry = Arc::new(entry);
-        let cost = Usage { keys: 1, bytes: encoded_bytes(&*entry) };
+        let cost = KeyUsage { keys: 1, bytes: encoded_bytes(&*entry) };
         self.all.add(cost);
         let principal = &entry.name.principal;
         let mut usage = self.usage.get(principal).copied().unwrap_or_default();
@@ -287,7 +311,7 @@ impl KeyTable {
     }
 }
 
-impl Usage {
+impl KeyUsage {
     const fn add(&mut self, cost: Self) {
         self.keys += cost.keys;
         self.bytes += cost.bytes;
@@ -296,12 +320,15 @@ impl Usage {
         self.keys -= cost.keys;
         self.bytes -= cost.bytes;
     }
+    const fn is_below(self, limit: Self) -> bool {
+        self.keys < limit.keys && self.bytes < limit.bytes
+    }
     /// Room for one more. The last outcome may go over the size; it is bounded by itself.
-    fn within(self, quota: KeyQuota, keys_max: u64, bytes_max: u64) -> Result<(), Rejection> {
-        let Self { keys, bytes } = self;
-        if keys < keys_max && bytes < bytes_max {
+    fn within(self, quota: KeyQuota, limit: Self) -> Result<(), Rejection> {
+        if self.is_below(limit) {
             return Ok(());
         }
+        let (Self { keys, bytes }, Self { keys: keys_max, bytes: bytes_max }) = (self, limit);
         Err(Rejection::KeyTableFull { quota, keys, keys_max, bytes, bytes_max })
     }
 }
@@ -358,5 +385,71 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::EndMemberChange { .. }
         | CommandKind::Reclaim { .. }
         | CommandKind::RaiseAlarm { .. }) => digest(&("other", versions, kind)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::state::SourceAddr;
+
+    /// The real limits divided by 1,000: one call a second stands for a thousand.
+    fn scaled() -> KeyLimits {
+        let part = |it: KeyUsage| KeyUsage { keys: it.keys / 1_000, bytes: it.bytes / 1_000 };
+        let KeyLimits { crowded, principal, cluster } = *KeyLimits::at(level::HARDENING);
+        KeyLimits { crowded: crowded.map(part), principal: part(principal), cluster: part(cluster) }
+    }
+
+    /// Makes a keyed call at a second of cluster time. Returns whether it was a repeat.
+    fn call(table: &mut KeyTable, key: u64, second: u64) -> Result<bool, Rejection> {
+        let clock = Timestamp::default() + Duration::from_secs(second);
+        let key = IdempotencyKey::parse(format!("cli-{key:032x}")).unwrap();
+        let name = KeyName { principal: None, key };
+        let command = Command {
+            principal: None,
+            source: SourceAddr("test".into()),
+            key: None,
+            if_versions: BTreeMap::new(),
+            kind: CommandKind::RaiseLevel { level: 1 },
+        };
+        table.expire(clock, &scaled());
+        let Looked::Fresh(digest) = table.look_up(&name, &command, &scaled())? else {
+            return Ok(true);
+        };
+        table.keep(
+            Moment { index: LogIndex(1), clock, wall: clock },
+            name,
+            digest,
+            &Response::Done,
+        );
+        Ok(false)
+    }
+
+    #[test]
+    fn a_sustained_rate_is_accepted_and_keys_last_five_minutes() {
+        let mut table = KeyTable::default();
+        for second in 0..7_200 {
+            assert_eq!(call(&mut table, second, second), Ok(false), "at {second}");
+            assert_eq!(call(&mut table, second.saturating_sub(300), second), Ok(true));
+        }
+        assert_eq!(table.len(), 301);
+    }
+
+    #[test]
+    fn keys_last_an_hour_without_pressure() {
+        let mut table = KeyTable::default();
+        let repeats = [0, 3_600, 3_601].map(|second| call(&mut table, 0, second).unwrap());
+        assert_eq!(repeats, [false, true, false]);
+    }
+
+    #[test]
+    fn a_table_full_of_young_keys_refuses_until_they_are_five_minutes_old() {
+        let mut table = KeyTable::default();
+        (0..500).for_each(|key| assert_eq!(call(&mut table, key, 0), Ok(false)));
+        assert!(matches!(call(&mut table, 500, 300), Err(Rejection::KeyTableFull { .. })));
+        assert_eq!(call(&mut table, 500, 301), Ok(false));
     }
 }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use super::keys::{KeyLimits, KeyUsage};
+
 /// Unconfirmed orders per agent; beyond it operations are refused.
 pub const PENDING_ORDERS_MAX: usize = 4_096;
 /// Ended operations that are kept for those who ask. A pending one is never forgotten, and
@@ -12,16 +14,22 @@ pub const SETTLED_OPERATIONS_MAX: usize = 100_000;
 pub const TRANSACTION_OPERATIONS_MAX: usize = 1_024;
 /// Bytes of an idempotency key.
 pub const KEY_BYTES_MAX: usize = 128;
-/// How long a key is kept at least, in cluster time.
+/// How long a key is kept, in cluster time, unless the table is crowded.
 pub const KEY_RETENTION: Duration = Duration::from_secs(3_600);
-/// Keys of all callers together; beyond it new keyed calls are refused.
-pub const KEYS_MAX: u64 = 200_000;
-/// Keys of one principal, or of all callers without one.
-pub const KEYS_PER_PRINCIPAL_MAX: u64 = 20_000;
-/// Bytes of all kept outcomes; beyond it new keyed calls are refused.
-pub const OUTCOME_BYTES_MAX: u64 = 256 << 20;
-/// Bytes of the kept outcomes of one principal.
-pub const OUTCOME_BYTES_PER_PRINCIPAL_MAX: u64 = 32 << 20;
+/// How long a key is kept however crowded the table is.
+pub const KEY_RETENTION_MIN: Duration = Duration::from_secs(300);
+/// Limits of the key table. One principal can make 1,600 keyed calls a second indefinitely.
+pub const KEYS: KeyLimits = KeyLimits {
+    crowded: Some(KeyUsage { keys: 200_000, bytes: 128 << 20 }),
+    principal: KeyUsage { keys: 500_000, bytes: 256 << 20 },
+    cluster: KeyUsage { keys: 1_000_000, bytes: 512 << 20 },
+};
+/// Limits of the key table below `level::HARDENING`.
+pub const KEYS_BEFORE_HARDENING: KeyLimits = KeyLimits {
+    crowded: None,
+    principal: KeyUsage { keys: 20_000, bytes: 32 << 20 },
+    cluster: KeyUsage { keys: 200_000, bytes: 256 << 20 },
+};
 /// Keys that one command forgets at most, so that no command is slow.
 pub const KEYS_EXPIRED_AT_ONCE_MAX: usize = 1_024;
 /// Alarms that are kept.

@@ -87,7 +87,7 @@ pub use self::forgotten::Forgotten;
 pub use self::frameworks::{Connection, Framework};
 pub use self::gone::Gone;
 pub use self::judge::VoidAccept;
-use self::keys::{KeyName, KeyTable, Looked};
+use self::keys::{KeyLimits, KeyName, KeyTable, Looked};
 pub use self::maintenance::Maintenance;
 use self::members::{ChangeId, MemberOperation};
 pub use self::operations::{OperationRecord, OperationState};
@@ -240,7 +240,7 @@ impl State {
     pub fn apply(&mut self, now: Moment, command: &Command) -> (Response, Vec<Effect>) {
         self.clock = self.clock.max(now.clock);
         let now = Moment { clock: self.clock, ..now };
-        self.keys.expire(now.clock);
+        self.keys.expire(now.clock, KeyLimits::at(self.level));
         match &command.key {
             Some(key) => {
                 let (principal, key) = (command.principal.clone(), key.clone());
@@ -257,7 +257,7 @@ impl State {
         command: &Command,
         name: KeyName,
     ) -> (Response, Vec<Effect>) {
-        match self.keys.look_up(&name, command) {
+        match self.keys.look_up(&name, command, KeyLimits::at(self.level)) {
             Ok(Looked::Known(response)) => (response, Vec::new()),
             Ok(Looked::Fresh(digest)) => {
                 let (response, effects) = self.decide(now, command);

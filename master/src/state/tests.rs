@@ -161,8 +161,9 @@ fn memory_of_outcomes_is_bounded() {
         key: command::IdempotencyKey::parse(format!("k{number}")).unwrap(),
     };
     let asked = command(CommandKind::RaiseAlarm { agent_id: Some(agent_id()), text });
+    let bounds = &limits::KEYS_BEFORE_HARDENING;
     // The size that counts is that of the outcome, not of the command.
-    let looked = table.look_up(&name(0, &principal), &asked).unwrap();
+    let looked = table.look_up(&name(0, &principal), &asked, bounds).unwrap();
     let Looked::Fresh(digest) = looked else { panic!("unknown key") };
     table.keep(now, name(0, &principal), digest, &response);
     let own = codec::encoded_bytes(table.iter().next().unwrap());
@@ -179,20 +180,23 @@ fn memory_of_outcomes_is_bounded() {
         tasks: Vec::new(),
     });
     let mut number = 1;
-    while table.look_up(&name(number, &principal), &asked).is_ok() {
+    while table.look_up(&name(number, &principal), &asked, bounds).is_ok() {
         table.keep(now, name(number, &principal), digest, &large);
         number += 1;
     }
     assert_eq!(number, 33, "outcomes of a megabyte");
-    match table.look_up(&name(number, &principal), &asked) {
+    match table.look_up(&name(number, &principal), &asked, bounds) {
         Err(Rejection::KeyTableFull { quota, bytes, bytes_max, .. }) => {
             assert_eq!(quota, keys::KeyQuota::Caller(principal.clone()));
             assert!(bytes >= bytes_max);
         }
         other => panic!("{other:?}"),
     }
-    assert!(table.look_up(&name(number, &None), &asked).is_ok(), "others go on");
-    assert!(table.look_up(&name(1, &principal), &asked).is_ok(), "what is kept is repeated");
+    assert!(table.look_up(&name(number, &None), &asked, bounds).is_ok(), "others go on");
+    assert!(
+        table.look_up(&name(1, &principal), &asked, bounds).is_ok(),
+        "what is kept is repeated"
+    );
 }
 
 /// A hundred thousand records are kept; each once kept the entries that its operation had touched.

@@ -158,9 +158,9 @@ fn refusals() -> Vec<Rejection> {
     let full = |quota| Rejection::KeyTableFull {
         quota,
         keys: 20_000,
-        keys_max: limits::KEYS_PER_PRINCIPAL_MAX,
+        keys_max: limits::KEYS.principal.keys,
         bytes: 1,
-        bytes_max: limits::OUTCOME_BYTES_PER_PRINCIPAL_MAX,
+        bytes_max: limits::KEYS.principal.bytes,
     };
     let kinds = vec![
         Rejection::UnknownAgent { agent_id: agent_id() },

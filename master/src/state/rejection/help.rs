@@ -221,7 +221,7 @@ impl Rejection {
             Self::DuplicateOperation { .. } => "Ask for the operation that bears this id",
             Self::KeyReused { .. } => "Use a new key for a new command",
             Self::KeyTableFull { .. } => {
-                "Try again later: keys are given free one hour after their use"
+                "Try again later, and make fewer keyed calls a second: old keys expire"
             }
             Self::TooLarge { .. } => "Split the request",
             Self::TransactionSize { .. } => "Split the transaction",
