@@ -24,4 +24,5 @@ pub const QUICK_DIGESTS: u32 = 9;
 /// - Resources stay in use until their agent confirms the end of their user, and a registration
 ///   records processes that the log does not know (`tasks/release.rs`).
 /// - A crowded key table drops keys older than five minutes, and has higher limits (`keys.rs`).
+/// - Removed frameworks with an issued id leave no tombstone (`frameworks/removal.rs`).
 pub const HARDENING: u32 = 10;

@@ -147,7 +147,8 @@ pub struct State {
     alarms: VecDeque<Alarm>,
     frameworks: PersistentMap<FrameworkId, Arc<Framework>>,
     frameworks_made: u64,
-    /// Removed frameworks, for ever, each with its place in the order of removals.
+    /// Removed frameworks, each with its place in the order of removals: the last ones, and for
+    /// ever those whose id did not come from `frameworks_made`.
     tombstones: PersistentMap<FrameworkId, u64>,
     /// The last of them as they ended, in that order.
     completed_frameworks: PersistentMap<u64, Arc<Framework>>,

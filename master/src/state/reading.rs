@@ -172,7 +172,7 @@ impl State {
     /// Whether a framework of this id was removed: it never comes back.
     #[must_use]
     pub fn removed_framework(&self, id: &FrameworkId) -> bool {
-        self.tombstones.contains_key(id)
+        self.tombstones.contains_key(id) || !self.frameworks.contains_key(id) && self.was_issued(id)
     }
     /// The last removed frameworks as they ended, oldest first.
     pub fn completed_frameworks(&self) -> impl Iterator<Item = &Framework> {

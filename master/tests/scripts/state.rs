@@ -47,6 +47,37 @@ fn state() {
     });
 }
 
+/// The snapshot's rows after 100 and after 300 frameworks came and went.
+fn rows_after_framework_churn(level: u32) -> [usize; 2] {
+    let mut play = Play::default();
+    play.line("form c");
+    play.line(&format!("raise {level}"));
+    play.line("subscribe f id=own");
+    play.line("remove own");
+    let rows = [0..100, 100..300].map(|numbers| {
+        for number in numbers {
+            play.apply(&command("subscribe f"));
+            play.apply(&command(&format!("remove c-{number:04}")));
+        }
+        codec::lines(&play.state.freeze()).count()
+    });
+    for (id, is_removed) in
+        [("own", true), ("c-0000", true), ("c-0299", true), ("c-0300", false), ("c-1", false)]
+    {
+        let answer = play.line(&format!("subscribe f id={id}")).remove(0);
+        assert_eq!(answer.contains("removed"), is_removed, "{id}: {answer}");
+    }
+    rows
+}
+
+#[test]
+fn removed_frameworks_stay_removed_without_growing_the_state() {
+    let [early, late] = rows_after_framework_churn(10);
+    assert_eq!(late, early);
+    let [early, late] = rows_after_framework_churn(9);
+    assert_eq!(late, early + 200, "level 9 keeps every tombstone");
+}
+
 #[derive(Default)]
 pub(crate) struct Play {
     pub(crate) state: State,

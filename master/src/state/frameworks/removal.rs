@@ -11,7 +11,7 @@ use resources::trie::Trie;
 use super::super::agents::Agent;
 use super::super::command::{Absence, Change, Effect, Response};
 use super::super::tasks::{once_per_agent, said_by_master};
-use super::super::{Moment, State, limits};
+use super::super::{Moment, State, level, limits};
 use super::{Connection, Framework};
 
 impl State {
@@ -33,7 +33,7 @@ impl State {
 
     pub(super) fn discard_framework(&mut self, now: Moment, id: &FrameworkId) -> Vec<Effect> {
         let Some(framework) = self.frameworks.get(id).cloned() else { return Vec::new() };
-        let number = self.tombstones.size() as u64;
+        let number = self.completed_frameworks.last().map_or(0, |(last, _)| last + 1);
         self.tombstones.insert_mut(id.clone(), number);
         let mut effects = Vec::new();
         for agent_id in framework.agents.keys() {
@@ -56,11 +56,25 @@ impl State {
         effects.push(Effect::Change(Change::FrameworkRemoved(id.clone())));
         self.completed_frameworks.insert_mut(number, Arc::new(framework));
         while self.completed_frameworks.size() > limits::COMPLETED_FRAMEWORKS_MAX {
-            let Some((oldest, _)) = self.completed_frameworks.first() else { break };
-            let oldest = *oldest;
+            let Some((oldest, framework)) = self.completed_frameworks.first() else { break };
+            let (oldest, id) = (*oldest, framework.id.clone());
             self.completed_frameworks.remove_mut(&oldest);
+            if self.level >= level::HARDENING && self.was_issued(&id) {
+                self.tombstones.remove_mut(&id);
+            }
         }
         effects
+    }
+
+    /// Whether the counter of framework ids has passed this id. Each such id was given to a
+    /// framework, so one that is not live was removed and needs no tombstone.
+    pub(in crate::state) fn was_issued(&self, id: &FrameworkId) -> bool {
+        let number = || {
+            let digits =
+                id.as_str().strip_prefix(self.cluster_id()?.as_str())?.strip_prefix('-')?;
+            digits.parse::<u64>().ok().filter(|number| format!("{number:04}") == digits)
+        };
+        number().is_some_and(|number| number < self.frameworks_made)
     }
 }
 
