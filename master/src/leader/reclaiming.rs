@@ -56,7 +56,7 @@ impl Reclaimer {
                 actions.extend(sessions.superseded(&agent.id));
             }
             proposals.extend(trash(agent, sessions, now).take(STEPS_MAX));
-            if let due @ 1.. = agent.steps_due(now) {
+            if let due @ 1.. = agent.steps_due(now, state.level()) {
                 proposals.push(Proposal::Reclaim { agent_id: agent.id.clone() });
                 steps += due;
                 self.next = None;

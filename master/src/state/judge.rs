@@ -21,7 +21,7 @@ use super::command::{Effect, FeedbackState, Response};
 use super::frameworks::Framework;
 use super::operations::{OperationRecord, Stamp};
 use super::rejection::Rejection;
-use super::{Moment, State};
+use super::{Moment, State, level};
 
 pub use self::refuse::VoidAccept;
 
@@ -83,7 +83,12 @@ impl State {
         free.subtract_all(&agent.leaving_unused());
         let principal = framework.info.principal.as_ref();
         let is_own = offered.iter().all(|one| self.guarded_roles.may_use(one, principal));
-        if !free.contains(&offered) || !is_own {
+        // The leader may not have noticed yet that a lease has run out.
+        let mut leases = offered.iter().filter_map(|one| agent.lease(&one.reservations));
+        let is_expired =
+            self.level >= level::HARDENING && leases.any(|lease| lease.has_run_out(now.clock));
+        drop(leases);
+        if !free.contains(&offered) || !is_own || is_expired {
             return void(VoidAccept::OFFERS_GONE);
         }
         let mut judge = Judge {

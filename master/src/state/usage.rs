@@ -62,19 +62,17 @@ impl Agent {
         made_of_them
     }
 
-    /// What is offered to nobody: the trash, what purges claim, and the volumes and ports that an
-    /// unknown process may be using.
+    /// What is offered to nobody: the trash, what purges claim, expired leases, and the volumes and
+    /// ports that an unknown process may be using.
     #[must_use]
     pub fn leaving(&self) -> Resources {
         let mut leaving: Resources = self.trashed().collect();
-        for (_, claimed) in self.claims() {
-            // Two purges may claim the same.
-            leaving.subtract_all(claimed);
-            leaving.add_all(claimed);
+        let others = [self.expired(), self.possibly_used()];
+        for part in self.claims().map(|(_, claimed)| claimed).chain(&others) {
+            // The parts may overlap.
+            leaving.subtract_all(part);
+            leaving.add_all(part);
         }
-        let possibly_used = self.possibly_used();
-        leaving.subtract_all(&possibly_used);
-        leaving.add_all(&possibly_used);
         leaving
     }
 

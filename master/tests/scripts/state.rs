@@ -120,7 +120,7 @@ impl Play {
             }
             "terms" => {
                 let agent = self.state.agent(&AgentId::parse(line.words[1]).unwrap());
-                return super::tenure::terms(agent.unwrap(), self.clock);
+                return super::tenure::terms(agent.unwrap(), self.clock, self.state.level());
             }
             "servers" => return super::members::on_record(&self.state),
             "help" => return self.help(),

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use resources::collection::Resources;
 use resources::id::AgentId;
 use resources::lease;
 use resources::resource::Resource;
@@ -12,7 +13,7 @@ use resources::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::reclaim::Step;
-use crate::state::{Agent, Effect, Moment, Rejection, Response, State};
+use crate::state::{Agent, Effect, Moment, Rejection, Response, State, level};
 
 /// The warning comes when one of so many parts of the time to live is left.
 const NOTICE_PARTS: u32 = 5;
@@ -24,6 +25,16 @@ pub struct Lease {
     pub until: Timestamp,
     /// How long before the end it is warned of; none once that is done.
     notice: Option<Duration>,
+    /// Set from `level::HARDENING` on when it has run out: the reservation is no longer offered.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_expired: bool,
+}
+
+impl Lease {
+    /// Whether its time is over. It is not before its warning went out.
+    pub(in crate::state) fn has_run_out(&self, now: Timestamp) -> bool {
+        self.notice.is_none() && self.until <= now
+    }
 }
 
 /// A reservation is about to expire.
@@ -55,28 +66,44 @@ impl Agent {
     /// Begins the time to live of a reservation anew, if it has one.
     pub(super) fn renew_lease(&mut self, stack: &Stack, now: Timestamp) {
         if let Ok(Some(ttl)) = lease::ttl(stack) {
-            let lease = Lease { until: now + ttl, notice: Some(ttl / NOTICE_PARTS) };
+            let lease =
+                Lease { until: now + ttl, notice: Some(ttl / NOTICE_PARTS), is_expired: false };
             self.tenure.leases.insert_mut(stack.clone(), lease);
         }
     }
 
     /// A warning went out. However late that was, the whole notice is left.
     pub(super) fn warned(&mut self, stack: Stack, notice: Duration, now: Timestamp) {
-        self.tenure.leases.insert_mut(stack, Lease { until: now + notice, notice: None });
+        let lease = Lease { until: now + notice, notice: None, is_expired: false };
+        self.tenure.leases.insert_mut(stack, lease);
+    }
+
+    /// The resources of expired leases, without those that another role has refined.
+    pub(in crate::state) fn expired(&self) -> Resources {
+        let expired = self.tenure.leases.iter().filter(|(_, lease)| lease.is_expired);
+        expired.flat_map(|(stack, _)| self.leased(stack)).collect()
+    }
+
+    fn leased<'a>(&'a self, stack: &'a Stack) -> impl Iterator<Item = &'a Resource> {
+        self.under(stack).filter(move |held| held.reservations == *stack)
     }
 
     /// What leases ask for at `now`.
-    pub(super) fn lease_steps(&self, now: Timestamp) -> impl Iterator<Item = Step> {
+    pub(super) fn lease_steps(&self, now: Timestamp, level: u32) -> impl Iterator<Item = Step> {
         let leases = self.tenure.leases.iter();
         let due = leases.filter(move |(_, it)| it.until <= now + it.notice.unwrap_or_default());
-        due.flat_map(|(stack, lease)| match lease.notice {
+        due.flat_map(move |(stack, lease)| match lease.notice {
             _ if !self.holds(stack) => vec![Step::EndLease(stack.clone())],
             Some(notice) => vec![Step::Warn(stack.clone(), notice)],
-            // Data is of no use without the processors and the memory that were kept beside it.
-            None if self.under(stack).any(Resource::is_persistent_volume) => Vec::new(),
             None => {
-                let own = self.under(stack).filter(|held| held.reservations == *stack);
-                own.filter_map(|held| self.release(held)).map(Step::Order).collect()
+                let expires = level >= level::HARDENING && !lease.is_expired;
+                let mut steps = Vec::from_iter(expires.then(|| Step::Expire(stack.clone())));
+                // Data is of no use without the processors and memory that were kept beside it.
+                if !self.under(stack).any(Resource::is_persistent_volume) {
+                    let orders = self.leased(stack).filter_map(|held| self.release(held));
+                    steps.extend(orders.map(Step::Order));
+                }
+                steps
             }
         })
     }
@@ -106,9 +133,13 @@ impl State {
             });
         }
         let agent = self.agent_mut(agent_id).expect("looked up above");
+        let is_expired =
+            |it: &Resource| agent.lease(&it.reservations).is_some_and(|it| it.is_expired);
+        let was_expired = resources.iter().any(is_expired);
         for resource in resources {
             agent.renew_lease(&resource.reservations, now.clock);
         }
-        Ok((Response::Done, Vec::new()))
+        let offered_again = was_expired.then(|| Effect::CapacityChanged(agent_id.clone()));
+        Ok((Response::Done, Vec::from_iter(offered_again)))
     }
 }

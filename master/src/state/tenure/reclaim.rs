@@ -25,6 +25,8 @@ use crate::state::{Agent, Change, Effect, Moment, Response, State};
 pub(super) enum Step {
     /// Tell that a lease ends after this time.
     Warn(Stack, Duration),
+    /// Stop offering a reservation whose lease has run out.
+    Expire(Stack),
     /// Drop the lease of a reservation that is no more.
     EndLease(Stack),
     /// Destroy or unreserve.
@@ -40,13 +42,13 @@ pub(super) enum Step {
 impl Agent {
     /// How many steps a look at `now`, in cluster time, would take for leases and purges.
     #[must_use]
-    pub fn steps_due(&self, now: Timestamp) -> usize {
+    pub fn steps_due(&self, now: Timestamp, level: u32) -> usize {
         let Tenure { leases, claims, .. } = &*self.tenure;
         if leases.is_empty() && claims.is_empty() {
             return 0;
         }
         let of_purges = claims.keys().flat_map(|id| self.purge_steps(*id));
-        self.lease_steps(now).chain(of_purges).take(RECLAIM_STEPS_MAX).count()
+        self.lease_steps(now, level).chain(of_purges).take(RECLAIM_STEPS_MAX).count()
     }
 
     /// The operation that gives back what no task uses of a resource, if it can be ordered now. It
@@ -113,7 +115,7 @@ impl State {
             let agent = self.agent(agent_id).expect("no step removes it");
             let room = RECLAIM_STEPS_MAX - look.steps;
             let steps: Vec<Step> = match purge_id {
-                None => agent.lease_steps(now.clock).take(room).collect(),
+                None => agent.lease_steps(now.clock, self.level).take(room).collect(),
                 Some(id) => agent.purge_steps(id).take(room).collect(),
             };
             for step in steps {
@@ -132,6 +134,11 @@ impl State {
                 agent.warned(stack.clone(), left, look.now.clock);
                 let warning = Warning { agent_id: agent.id.clone(), stack, left };
                 look.effects.push(Effect::Change(Change::LeaseExpiring(Box::new(warning))));
+            }
+            Step::Expire(stack) => {
+                if let Some(lease) = agent.tenure.leases.get_mut(&stack) {
+                    lease.is_expired = true;
+                }
             }
             Step::EndLease(stack) => {
                 agent.tenure.leases.remove_mut(&stack);
