@@ -9,10 +9,10 @@ use std::{fs, io};
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-use super::agent;
 use super::client::Client;
 use super::mutation::Mutation;
 use super::output::Output;
+use super::{agent, quota};
 use crate::exit::Failure;
 
 const PATH: &str = "/api/v1/transaction";
@@ -44,7 +44,20 @@ pub(super) async fn run(client: &mut Client, output: Output, apply: Apply) -> Re
     let mut body = read(&apply.file)?;
     let agents = agent::all(client).await?;
     resolve(&mut body, &agents)?;
-    apply.mutation.send(client, output, PATH, &Value::Object(body), None).await
+    let body = Value::Object(body);
+    apply.mutation.send(client, output, PATH, &body, None).await?;
+    if !apply.mutation.is_dry_run() {
+        quota::warn_above_limits(client, &reserved_roles(&body)).await;
+    }
+    Ok(())
+}
+
+/// The roles that the operations reserve for, in either of Mesos' resource formats.
+fn reserved_roles(body: &Value) -> Vec<&str> {
+    let operations = body[OPERATIONS].as_array().into_iter().flatten();
+    let resources = operations.filter_map(|it| it["reserve"]["resources"].as_array()).flatten();
+    let roles = resources.map(|it| [&it["reservations"][0]["role"], &it["role"]]);
+    roles.flatten().filter_map(Value::as_str).collect()
 }
 
 /// The object that the file holds.

@@ -115,6 +115,33 @@ fn scalars<'a>(amounts: impl Iterator<Item = (&'a str, Scalar)>) -> Value {
     Value::Object(amounts.map(entry).collect())
 }
 
+/// Warns of each limit that the top-level roles of these roles now exceed: an operator's RESERVE
+/// is accepted above a limit, as in Mesos. A caller who may not read quotas gets no warning.
+pub(super) async fn warn_above_limits(client: &mut Client, roles: &[&str]) {
+    if roles.is_empty() {
+        return;
+    }
+    let is_meant = |name: &Value| roles.iter().any(|role| role.split('/').next() == name.as_str());
+    // `/roles` sums over all agents, so it is read only where there is a quota.
+    let Ok(quotas) = client.get("/quota").await else { return };
+    if !quotas["configs"].as_array().into_iter().flatten().any(|it| is_meant(&it["role"])) {
+        return;
+    }
+    let Ok(all) = client.get("/roles").await else { return };
+    for role in all["roles"].as_array().into_iter().flatten().filter(|it| is_meant(&it["name"])) {
+        for (name, limit) in role["quota"]["limit"].as_object().into_iter().flatten() {
+            let amounts = role["quota"]["consumed"][name].as_f64().zip(limit.as_f64());
+            if let Some((consumed, limit)) = amounts.filter(|(consumed, limit)| consumed > limit) {
+                let (role, name) = (text(&role["name"]), name.escape_debug());
+                eprintln!(
+                    "warning: role {role} now consumes {name}:{consumed}, above its limit of \
+                     {name}:{limit}; reserve less, or raise the limit with `holdfast quota set`"
+                );
+            }
+        }
+    }
+}
+
 const HEADERS: [&str; 4] = ["ROLE", "GUARANTEE", "LIMIT", "CONSUMED"];
 
 fn list(quotas: &Value, roles: &Value) -> Listing {

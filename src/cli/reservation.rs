@@ -15,7 +15,7 @@ use super::mutation::{self, IfVersion, Mutation};
 use super::output::{Output, text};
 use super::resource::{self, Held};
 use super::selection::{Fields, Labels};
-use super::{agent, named};
+use super::{agent, named, quota};
 use crate::exit::Failure;
 
 const PATH: &str = "/api/v1/reservations";
@@ -151,7 +151,11 @@ pub(super) async fn run(
             let wanted = create.wanted.reserved(principal)?;
             let body = resource::body(agent, "resources", &resource::wire(&wanted)?);
             let (version, kind) = (&create.version, "RESERVE_RESOURCES");
-            create.mutation.execute(client, output, version, kind, body).await
+            create.mutation.execute(client, output, version, kind, body).await?;
+            if !create.mutation.is_dry_run() {
+                quota::warn_above_limits(client, &[create.wanted.role.as_str()]).await;
+            }
+            Ok(())
         }
         Command::Renew { id, version, mutation } => {
             let (agent, held) = by_id(client, &id).await?;

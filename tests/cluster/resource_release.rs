@@ -1,4 +1,5 @@
-//! A volume is free only when the agent has confirmed the end of its last user.
+//! When resources stop counting: a volume when its agent has confirmed the end of its last user,
+//! and a reservation not while its agent may come back.
 
 use std::fs;
 
@@ -7,7 +8,7 @@ use chaos::process::Signal;
 use chaos::wait;
 use serde_json::{Value, json};
 
-use crate::harness::{DEADLINE, Dev, assert_success};
+use crate::harness::{DEADLINE, Dev, assert_success, errors, holdfast};
 use crate::scheduler::{Framework, create, launch, plain, reserve, reserved_for, volume_for};
 
 const FLAGS: [&str; 4] =
@@ -78,4 +79,31 @@ async fn torn_down_task_keeps_its_volume_over_a_failover_and_an_agent_restart() 
         heir.decline(0.0, &offers).await;
     }
     dev.assert_no_errors();
+}
+
+#[tokio::test]
+async fn reservations_of_an_agent_that_left_count_and_the_cli_warns_above_the_limit() {
+    let dev = Dev::start_with(1, 2, &FLAGS);
+    let master = dev.leader_address().await;
+    let run = |arguments: &[&str]| {
+        let output = holdfast(&[arguments, &["--master", &master]].concat());
+        assert_success(&output);
+        errors(&output)
+    };
+    let (first, second) = (dev.agent_id(0).await, dev.agent_id(1).await);
+    let create = ["reservation", "create", "--role", "a/b", "--resources", "cpus:2", "--agent"];
+    run(&["quota", "set", "a", "--limit", "cpus:2"]);
+    assert_eq!(run(&[&create[..], &[&first, "--wait"]].concat()), "");
+    dev.cluster.signal(Member::Agent(0), Signal::USR1).unwrap();
+    dev.cluster.ended(&[Member::Agent(0)], DEADLINE).await.unwrap();
+    let warning = "role a now consumes cpus:4, above its limit of cpus:2";
+    let said = run(&[&create[..], &[&second]].concat());
+    assert!(said.contains(warning), "{said}");
+
+    let mut operation = json!({"type": "RESERVE", "agent_id": second});
+    operation["reserve"] = json!({"resources": [reserved_for("a", "cpus", 1.0)]});
+    let file = dev.dir().join("plan.json");
+    fs::write(&file, json!({"operations": [operation]}).to_string()).unwrap();
+    let said = run(&["apply", "-f", file.to_str().unwrap()]);
+    assert!(said.contains("consumes cpus:5"), "{said}");
 }

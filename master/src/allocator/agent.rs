@@ -47,6 +47,8 @@ pub(super) struct Agent {
     /// What is used and held lies within the total, so that what comes back is free again.
     pub(super) is_exact: bool,
     pub(super) has_gpus: bool,
+    /// Unreachable or unregistered: only its reservations count, and only against quota.
+    pub(super) is_absent: bool,
 }
 
 impl Agent {
@@ -63,6 +65,7 @@ impl Agent {
             is_stale: false,
             is_exact: true,
             has_gpus: false,
+            is_absent: false,
         }
     }
 

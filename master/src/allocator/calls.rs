@@ -7,6 +7,7 @@ use std::time::Duration;
 use resources::collection::Resources;
 use resources::id::{AgentId, FrameworkId};
 use resources::quota::Quota;
+use resources::resource::Resource;
 use resources::role::Role;
 use resources::time::Timestamp;
 
@@ -49,6 +50,7 @@ impl Allocator {
         let index = self.index_of(agent_id);
         if let Some(agent) = &mut self.agents[index.0] {
             agent.resources = resources;
+            agent.is_absent = false;
             self.mark_stale(index);
         }
     }
@@ -76,6 +78,20 @@ impl Allocator {
             self.active_agents -= usize::from(agent.standing == Standing::Active);
             self.books.close(&mut agent);
             self.vacating.push(index);
+        }
+    }
+    /// Like [`Self::agent_removed`], but the agent may come back: until then its reservations
+    /// count against quota.
+    pub fn agent_absent(&mut self, agent_id: &AgentId, total: &Resources) {
+        self.agent_removed(agent_id);
+        let total = total.filter(Resource::is_reserved);
+        if total.is_empty() {
+            return;
+        }
+        self.agent_resources(agent_id, AgentResources { total, ..AgentResources::default() });
+        let index = self.index_of(agent_id);
+        if let Some(agent) = &mut self.agents[index.0] {
+            agent.is_absent = true;
         }
     }
     fn index_of(&mut self, agent_id: &AgentId) -> AgentIndex {

@@ -67,8 +67,10 @@ impl Books {
         for (&client, part) in agent.held.iter() {
             by_client.entry(client).or_default().add_all(part);
         }
-        let mut ledger =
-            Ledger { total: self.kinds.amounts(&agent.resources.total), ..Ledger::default() };
+        let mut ledger = Ledger::default();
+        if !agent.is_absent {
+            ledger.total = self.kinds.amounts(&agent.resources.total);
+        }
         let mut seen: BTreeSet<(NodeId, &Resource)> = BTreeSet::new();
         for (client, part) in &by_client {
             ledger.clients.get_or_insert(*client, self.kinds.amounts(part));

@@ -62,6 +62,8 @@ struct Holding<'a> {
     offered: Sums,
     /// What is allocated and neither reserved nor revocable: reservations count by themselves.
     plain: Sums,
+    /// What is reserved on unreachable and unregistered agents: it counts against quota.
+    absent: Sums,
     /// What is allocated or offered to the role itself, with that allocation.
     in_use: Resources,
 }
@@ -128,7 +130,7 @@ impl<'a> RoleEntry<'a> {
                     .collect(),
                 limit: limits.collect(),
                 // Reservations count as consumed, whether anybody uses them or not (spec §5.5).
-                consumed: held.reserved.and(&held.plain).amounts(),
+                consumed: held.reserved.and(&held.absent).and(&held.plain).amounts(),
             },
             resources: held.allocated.and(&held.offered).amounts(),
             allocated: held.allocated.amounts(),
@@ -175,6 +177,12 @@ fn holdings<'a>(picture: &Picture<'a>) -> BTreeMap<Role, Holding<'a>> {
                 resources.iter().filter(is_plain).for_each(|r| holding.plain.add(r));
             });
             held.at(role).in_use.add_all(&allocated_to(resources, role));
+        }
+    }
+    let absent = picture.view.state.agents().filter(|agent| !agent.is_counted());
+    for resource in absent.flat_map(|agent| agent.total.iter()) {
+        if let Some(role) = resource.reservation_role() {
+            held.upwards(role, |holding| holding.absent.add(resource));
         }
     }
     for offer in picture.offers.iter() {

@@ -26,4 +26,5 @@ pub const QUICK_DIGESTS: u32 = 9;
 /// - A crowded key table drops keys older than five minutes, and has higher limits (`keys.rs`).
 /// - Removed frameworks with an issued id leave no tombstone (`frameworks/removal.rs`).
 /// - An expired lease is marked, and an ACCEPT of its resources is void (`tenure/leases.rs`).
+/// - Reservations on unreachable and unregistered agents count against quota (`quota.rs`).
 pub const HARDENING: u32 = 10;

@@ -27,7 +27,8 @@ pub enum Presence {
     Here,
     /// It has been silent for some time, and is unreachable when the time of that ends.
     Away(Away),
-    /// Nobody waits for it: what it holds counts no more until it comes back.
+    /// Nobody waits for it: it is no capacity until it comes back. Its reservations count against
+    /// quota.
     Unreachable {
         /// Wall time, for display.
         since: Timestamp,

@@ -12,10 +12,10 @@ use resources::role::Role;
 use resources::value::{Scalar, Value};
 use serde::{Deserialize, Serialize};
 
-use super::State;
 use super::agents::Agent;
 use super::command::{Change, Effect};
 use super::rejection::{QuotaRefusal, Rejection};
+use super::{State, level};
 
 /// A change of quotas: all of them or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,8 +96,9 @@ impl State {
         self.quotas.iter().map(|(role, quota)| (role, quota.as_ref()))
     }
     /// What each of these top-level roles consumes: what is reserved for it or below it, used or
-    /// not, and what is used there without being reserved or revocable. Costs a look at
-    /// everything that agents have.
+    /// not, and what is used there without being reserved or revocable. From `level::HARDENING`
+    /// on, reservations count until their agent is marked gone. Costs a look at everything that
+    /// agents have.
     #[must_use]
     pub fn consumption<'a>(
         &self,
@@ -105,7 +106,8 @@ impl State {
     ) -> BTreeMap<Role, Quantities> {
         let roles = roles.into_iter().map(|role| (role.as_str(), Sums::default()));
         let mut sums: BTreeMap<&str, Sums> = roles.collect();
-        for agent in self.counted_agents() {
+        let counts = |agent: &&Agent| agent.is_counted() || self.level >= level::HARDENING;
+        for agent in self.agents().filter(counts) {
             consume(agent, &mut sums);
         }
         let role = |text| Role::parse(text).expect("it was one before");
@@ -129,7 +131,7 @@ fn consume(agent: &Agent, sums: &mut BTreeMap<&str, Sums>) {
             add(sum, resource);
         }
     }
-    for ((_, role), used) in &agent.used_by {
+    for ((_, role), used) in agent.used_by.iter().filter(|_| agent.is_counted()) {
         if let Some(sum) = sums.get_mut(top(role)) {
             let is_plain = |resource: &&Resource| !resource.is_reserved() && !resource.revocable;
             used.iter().filter(is_plain).for_each(|resource| add(sum, resource));

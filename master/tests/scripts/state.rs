@@ -293,14 +293,15 @@ impl Play {
             .collect();
         for (top, consumed) in self.state.consumption(&tops) {
             let mut sum = Quantities::default();
-            for agent in self.state.counted_agents() {
+            for agent in self.state.agents().filter(|it| it.is_counted() || self.state.level() > 9)
+            {
                 let is_own = |r: &Resource| r.reservation_role().is_some_and(|role| at(role, &top));
                 let is_scalar = |r: &Resource| r.value.as_scalar().is_some();
                 let reserved = agent.total.filter(|r| is_scalar(r) && is_own(r));
                 sum.add(&Quantities::from(&reserved));
                 for ((_, role), used) in agent.used_by.iter() {
                     let plain = used.filter(|r| is_scalar(r) && !r.is_reserved() && !r.revocable);
-                    if !at(role, &top) {
+                    if !at(role, &top) || !agent.is_counted() {
                         continue;
                     }
                     sum.add(&Quantities::from(&plain));

@@ -30,10 +30,13 @@ impl Offers {
         is_live: bool,
     ) -> Vec<Offer> {
         self.stale.remove(agent_id);
-        let agent = state.agent(agent_id).filter(|agent| agent.is_counted());
-        let Some(agent) = agent else {
+        let known = state.agent(agent_id);
+        let Some(agent) = known.filter(|agent| agent.is_counted()) else {
             let lost = self.agent_lost(agent_id);
-            self.allocator.agent_removed(agent_id);
+            match known {
+                Some(agent) => self.allocator.agent_absent(agent_id, &agent.total),
+                None => self.allocator.agent_removed(agent_id),
+            }
             return lost;
         };
         self.allocator.agent_changed(agent_id, profile(agent));
@@ -86,11 +89,16 @@ impl Offers {
         self.allocator.explain(&question.framework_id, &question.agents, now)
     }
     pub(super) fn tell_of(&mut self, state: &State, agent_id: &AgentId) {
-        let Some(agent) = state.agent(agent_id).filter(|agent| agent.is_counted()) else { return };
-        if !self.allocator.knows(agent_id) {
-            self.allocator.agent_changed(agent_id, profile(agent));
+        let Some(agent) = state.agent(agent_id) else { return };
+        let is_new = !self.allocator.knows(agent_id);
+        if agent.is_counted() {
+            if is_new {
+                self.allocator.agent_changed(agent_id, profile(agent));
+            }
+            self.allocator.agent_resources(agent_id, resources(agent));
+        } else if is_new {
+            self.allocator.agent_absent(agent_id, &agent.total);
         }
-        self.allocator.agent_resources(agent_id, resources(agent));
     }
     /// Takes back what is out of an agent and is there no longer, the oldest offers standing
     /// first. Nothing is offered twice, so that this finds only what operators' calls took while
