@@ -219,6 +219,7 @@ fn u02_every_refusal_helps() {
         let hint = rejection.hint();
         let starts_upper = hint.chars().next().is_some_and(char::is_uppercase);
         assert!(starts_upper && !hint.ends_with('.') && hint.len() > 15, "{message}: {hint}");
+        assert!(!hint.to_lowercase().contains("destroy"), "{message}: {hint}");
         // What is about an agent names it, everywhere.
         if let Some(agent_id) = rejection.agent_id() {
             assert!(rejection.object().contains(agent_id.as_str()), "{message}");

@@ -4,8 +4,9 @@
 
 mod refusals;
 
-use resources::id::OperationId;
+use resources::id::{AgentId, OperationId};
 use resources::resource::Resource;
+use resources::value::Scalar;
 
 use super::super::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
 use super::super::safeguards::Guard;
@@ -170,18 +171,21 @@ impl Rejection {
     /// The next step, in one sentence.
     #[must_use]
     pub fn hint(&self) -> String {
+        if let Some(hint) = self.more_disk() {
+            return hint;
+        }
         let text = match self.root() {
             Self::UnknownAgent { .. } => "List the agents and use the id of one that is registered",
             Self::Invalid { .. } => "Correct the request; nothing was done",
-            Self::VolumeExists { .. } => {
-                "Use the volume that is there, destroy it first, or choose another id"
-            }
+            Self::VolumeExists { .. } => "Use the volume that is there, or choose another id",
             Self::VolumesNotFound { available, .. } if !available.is_empty() => {
                 "Name the volume as it is listed, with its size and its reservations"
             }
             Self::VolumesNotFound { .. } => "List the volumes of the agent; it may be gone already",
-            Self::Insufficient { volumes, .. } if !volumes.is_empty() => {
-                "Destroy the volumes that lie on the disk first"
+            Self::Insufficient { wanted, volumes, .. }
+                if wanted.iter().any(Resource::is_indivisible) && !volumes.is_empty() =>
+            {
+                "Use the volume that takes up this disk, or choose another disk"
             }
             Self::Insufficient { wanted, available, .. }
                 if wanted.iter().any(Resource::is_indivisible) && !available.is_empty() =>
@@ -191,7 +195,7 @@ impl Rejection {
             Self::Insufficient { tasks, .. } if !tasks.is_empty() => {
                 "Wait until the tasks in the way have ended, or end them"
             }
-            Self::VolumesInUse { .. } => "End the tasks that use the volume first",
+            Self::VolumesInUse { .. } => "Wait until the tasks that use it have ended, or end them",
             Self::VolumesGuarded { guard: Guard::Protected, .. } => {
                 "Take the protection away first, with `holdfast volume unprotect`"
             }
@@ -233,6 +237,56 @@ impl Rejection {
         };
         text.to_owned()
     }
+
+    /// The hint for a reservation with too little disk. A rejection does not name its operation,
+    /// so the text has to fit CREATE and GROW_VOLUME as well as UNRESERVE.
+    fn more_disk(&self) -> Option<String> {
+        let Self::Insufficient { agent_id, wanted, available, volumes, tasks, .. } = self.root()
+        else {
+            return None;
+        };
+        let is_plain_disk = |it: &&Resource| {
+            it.name == "disk"
+                && it.is_reserved()
+                && it.volume_id().is_none()
+                && !it.is_indivisible()
+        };
+        let disk = wanted.iter().find(is_plain_disk)?;
+        let is_like = |it: &&Resource| {
+            is_plain_disk(it)
+                && it.reservations == disk.reservations
+                && it.disk_source() == disk.disk_source()
+        };
+        let free = available.iter().find(is_like);
+        if volumes.is_empty() && (free.is_none() || !tasks.is_empty()) {
+            return None;
+        }
+        let missing = free.map_or(disk.value.clone(), |free| disk.value.subtract(&free.value));
+        let command =
+            missing.as_scalar().and_then(|amount| reserve_command(agent_id, disk, amount));
+        let command = command.map(|command| format!(" with `{command}`")).unwrap_or_default();
+        Some(format!(
+            "Reserve more disk{command} if this is for a volume; otherwise ask only for what is \
+             available"
+        ))
+    }
+}
+
+/// The command that adds to a reservation of disk. It cannot make a static or refined one, or
+/// name a disk source; and a label that a shell would misread gets no command either.
+fn reserve_command(agent_id: &AgentId, disk: &Resource, amount: Scalar) -> Option<String> {
+    let [reservation] = &disk.reservations[..] else { return None };
+    let role = reservation.role.as_str();
+    let mut command = format!("holdfast reservation create --agent {agent_id} --role {role}");
+    let mut words = vec![role];
+    for label in reservation.labels.as_slice() {
+        let (key, value) = (&*label.key, label.value.as_deref()?);
+        command = format!("{command} --label {key}={value}");
+        words.extend([key, value]);
+    }
+    let is_safe = words.concat().chars().all(|c| c.is_alphanumeric() || "._/-".contains(c));
+    let is_possible = disk.is_dynamically_reserved() && disk.disk_source().is_none();
+    (is_safe && is_possible).then(|| format!("{command} --resources disk:{amount}"))
 }
 
 /// `operation 2-1`; an earlier operation of the same request has no id, but a place there.
