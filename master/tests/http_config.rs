@@ -95,6 +95,20 @@ fn every_flag_of_the_contract_parses() {
 }
 
 #[test]
+fn authenticate_frameworks_requires_credentials_of_frameworks() {
+    check_refused(&["--authenticate-frameworks"], "frameworks: expected --credentials");
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("credentials");
+    std::fs::write(&file, r#"{"credentials": [{"principal": "a", "secret": "b"}]}"#).unwrap();
+    let flags = ["--authenticate-frameworks", "--authenticate-http-frameworks=false"];
+    let config =
+        config(&[&flags[..], &["--credentials", file.to_str().unwrap()]].concat()).unwrap();
+    assert!(config.dormant.is_empty());
+    assert_eq!(config.flags["authenticate_frameworks"], "true");
+    assert_eq!(config.flags["authenticate_http_frameworks"], "true");
+}
+
+#[test]
 fn mistakes_say_what_where_and_what_was_expected() {
     check_refused(&["--listen=5050"], "--listen '5050': expected host:port");
     check_refused(&["--listen=h:0"], "expected a port from 1 to 65535");

@@ -1,6 +1,5 @@
-//! Flags of the contract that parse and are checked, and whose feature does not exist yet: each
-//! one that is set logs one line at start. A flag leaves this table when its feature comes. Must
-//! not know what the values will mean. Next: `mod.rs`.
+//! Mesos' flags that are parsed and have no effect. The help of each says so, and setting one logs
+//! a warning at start. Next: `mod.rs`.
 
 use edge::given;
 
@@ -15,23 +14,37 @@ pub(super) struct Entry<'a> {
 
 macro_rules! dormant {
     (
-        options { $($(#[doc = $option_doc:literal])+ $option:ident: $parser:ident
-            $(= $option_default:literal)?;)* }
-        switches { $($(#[doc = $switch_doc:literal])+ $switch:ident = $switch_default:literal;)* }
+        options {
+            $($option:ident: $parser:ident $(= $option_default:literal)?, $option_why:literal;)*
+        }
+        switches { $($switch:ident = $switch_default:literal, $switch_why:literal;)* }
     ) => {
-        /// Flags that parse and change nothing yet. None means that the user gave nothing.
+        /// Flags that parse and change nothing. None means that the user gave nothing.
         #[derive(Debug, Clone, Default, clap::Args)]
         pub struct DormantFlags {
-            $($(#[doc = $option_doc])+
+            $(#[doc = $option_why]
+            #[arg(help = concat!("Accepted for Mesos and ignored: ", $option_why))]
             #[arg(long, value_name = "VALUE", value_parser = $parser)]
             pub $option: Option<String>,)*
-            $($(#[doc = $switch_doc])+
+            $(#[doc = $switch_why]
+            #[arg(help = concat!("Accepted for Mesos and ignored: ", $switch_why))]
             #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
             #[arg(default_missing_value = "true", value_parser = switch)]
             pub $switch: Option<String>,)*
         }
 
         impl DormantFlags {
+            /// The warning for a flag that was set, by its name in `/flags`.
+            #[must_use]
+            pub fn warning(name: &str) -> String {
+                let why = match name {
+                    $(stringify!($option) => $option_why,)*
+                    $(stringify!($switch) => $switch_why,)*
+                    _ => "it has no effect",
+                };
+                format!("--{} is ignored: {why}", name.replace('_', "-"))
+            }
+
             pub(super) fn entries(&self) -> Vec<Entry<'_>> {
                 vec![
                     $(Entry {
@@ -54,38 +67,22 @@ macro_rules! dormant {
 
 dormant! {
     options {
-        /// Accepted for Mesos' sake; the log takes the place of the registry
-        registry_fetch_timeout: duration_value = "1mins";
-        /// Accepted for Mesos' sake; the log takes the place of the registry
-        registry_store_timeout: duration_value = "20secs";
-        /// Most completed frameworks that are kept
-        max_completed_frameworks: number = "50";
-        /// Most completed tasks that are kept per framework
-        max_completed_tasks_per_framework: number = "1000";
-        /// Most unreachable tasks that are kept per framework
-        max_unreachable_tasks_per_framework: number = "1000";
-        /// Limits of the rate of frameworks' messages
-        rate_limits: json_or_file;
-        /// Region and zone of this master
-        domain: json_or_file;
-        /// Name of the cluster, for display
-        cluster: text;
-        /// Accepted for Mesos' sake; see --advertise
-        hostname: text;
-        /// Accepted for Mesos' sake; see --listen
-        ip: text;
-        /// Accepted for Mesos' sake; see --advertise
-        advertise_ip: text;
-        /// Accepted for Mesos' sake; see --advertise
-        advertise_port: number;
-        /// How much is logged
-        logging_level: text = "INFO";
+        registry_fetch_timeout: duration_value = "1mins", "the Raft log replaces the registry";
+        registry_store_timeout: duration_value = "20secs", "the Raft log replaces the registry";
+        max_completed_frameworks: number = "50", "the last 50 are kept";
+        max_completed_tasks_per_framework: number = "1000", "the last 1000 are kept";
+        max_unreachable_tasks_per_framework: number = "1000", "all unreachable tasks are kept";
+        rate_limits: json_or_file, "calls of frameworks are not rate-limited";
+        domain: json_or_file, "offers do not depend on regions or zones";
+        cluster: text, "the name appears only in /flags";
+        hostname: text, "use --advertise";
+        ip: text, "only --listen and --peer-listen decide where the master listens";
+        advertise_ip: text, "use --advertise";
+        advertise_port: number, "use --advertise";
+        logging_level: text = "INFO", "set the environment variable HOLDFAST_LOG";
     }
     switches {
-        /// Whether there are metrics per framework
-        publish_per_framework_metrics = "true";
-        /// Ask frameworks of the old driver for credentials
-        authenticate_frameworks = "false";
+        publish_per_framework_metrics = "true", "metrics per framework are always published";
     }
 }
 
@@ -117,4 +114,23 @@ fn json_or_file(value: &str) -> Result<String, String> {
     serde_json::from_str::<serde_json::Value>(&text)
         .map_err(|error| format!("expected JSON: {error}"))?;
     Ok(value.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Command};
+
+    use super::*;
+
+    #[test]
+    fn help_and_warning_of_each_flag_say_that_it_is_ignored() {
+        let command = DormantFlags::augment_args(Command::new("master"));
+        for flag in command.get_arguments() {
+            let help = flag.get_help().unwrap().to_string();
+            let reason = help.strip_prefix("Accepted for Mesos and ignored: ").unwrap();
+            let expected = format!("--{} is ignored: {reason}", flag.get_long().unwrap());
+            assert_eq!(DormantFlags::warning(flag.get_id().as_str()), expected);
+        }
+        assert_eq!(command.get_arguments().count(), 14);
+    }
 }

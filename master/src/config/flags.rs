@@ -62,6 +62,10 @@ pub struct Flags {
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub authenticate_http_frameworks: bool,
+    /// The same as --authenticate-http-frameworks: all frameworks use HTTP
+    #[arg(long, num_args = 0..=1, require_equals = true)]
+    #[arg(default_value = "false", default_missing_value = "true")]
+    pub authenticate_frameworks: bool,
     /// Refuse agents that present no credential
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
@@ -134,7 +138,7 @@ pub struct Flags {
     /// Certificates
     #[command(flatten)]
     pub tls: TlsFlags,
-    /// Flags that parse and change nothing yet
+    /// Flags that are accepted for Mesos and ignored
     #[command(flatten)]
     pub dormant: DormantFlags,
 }
