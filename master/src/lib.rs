@@ -103,7 +103,7 @@ pub fn run(config: Config) -> BoxFuture<'static, Result<(), RunError>> {
 
 async fn live(mut config: Config) -> Result<(), RunError> {
     for flag in &config.dormant {
-        tracing::info!("--{} is not in force yet", flag.replace('_', "-"));
+        tracing::warn!("{}", crate::config::DormantFlags::warning(flag));
     }
     // Some clients go by the IP address alone.
     if config.ip.is_none() {

@@ -329,7 +329,7 @@ impl Flags {
         let required = Required {
             readonly: all || self.authenticate_http_readonly,
             readwrite: all || self.authenticate_http_readwrite,
-            frameworks: all || self.authenticate_http_frameworks,
+            frameworks: all || self.authenticate_http_frameworks || self.authenticate_frameworks,
             agents: self.authenticate_agents,
         };
         let credentials = match &self.credentials {
@@ -389,7 +389,9 @@ impl Flags {
         put("work_dir", self.work_dir.display().to_string());
         put("authenticate_http_readonly", switch(all || self.authenticate_http_readonly));
         put("authenticate_http_readwrite", switch(all || self.authenticate_http_readwrite));
-        put("authenticate_http_frameworks", switch(all || self.authenticate_http_frameworks));
+        let frameworks = self.authenticate_http_frameworks || self.authenticate_frameworks;
+        put("authenticate_http_frameworks", switch(all || frameworks));
+        put("authenticate_frameworks", switch(self.authenticate_frameworks));
         put("authenticate_agents", switch(self.authenticate_agents));
         put("zk_tls", switch(self.tls.zk_tls));
         put("audit_trail_mb", self.audit_trail_mb.to_string());
