@@ -222,6 +222,8 @@ fn site(
         shutdown_grace: config.executors.shutdown_grace,
         return_time: config.executors.reregistration_timeout,
         volumes: volumes.clone(),
+        environment: config.executor_environment.clone(),
+        tokens: config.access.executor_tokens.clone(),
     }
 }
 

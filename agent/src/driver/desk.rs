@@ -265,13 +265,7 @@ impl Desk {
             Action::Run(Run::Retired) => self.reach(State::Retired),
             Action::Doomed(reason) => self.reach(State::Doomed(reason)),
             Action::Left => self.reach(State::Left),
-            Action::Run(run) => {
-                let core = &self.core;
-                self.runner.run(run, |name| {
-                    let found = core.executors().find(|(of, _)| *of == name);
-                    found.map(|(_, row)| row.clone())
-                });
-            }
+            Action::Run(run) => self.runner.run(run, &self.core),
             Action::Exit(reason) => self.reach(State::Exit(reason)),
         }
     }
