@@ -191,6 +191,7 @@ fn disk_from_form(form: DiskForm) -> DiskInfo {
             container_path: volume.container_path.unwrap_or_default(),
             host_path: volume.host_path,
             mode: number(volume.mode.as_deref(), volume::Mode::from_str_name).unwrap_or_default(),
+            image: None,
             source: None,
         }),
         source: form.source.map(|source| Source {

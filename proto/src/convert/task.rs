@@ -1,9 +1,10 @@
 //! `TaskInfo` and `ExecutorInfo` as a framework asks for them, and as the domain's values: which
 //! resources they use stands beside the message, which travels on as it was given. The rules are
-//! in `task/rules.rs` and `task/checks.rs`. Next: `convert/offer.rs`.
+//! in `task/rules.rs`, `task/checks.rs` and `task/unsupported.rs`. Next: `convert/offer.rs`.
 
 mod checks;
 mod rules;
+pub mod unsupported;
 
 use prost::Message as _;
 use resources::id::{AgentId, ExecutorId, FrameworkId, TaskId};

@@ -327,7 +327,7 @@ fn bodies_of_real_clients() {
     // Whatever this version leaves out of a message is skipped.
     check::<v1::ContainerInfo>(
         r#"{"type":"DOCKER","docker":{"image":"busybox"}}"#,
-        r#"{"type":"DOCKER"}"#,
+        r#"{"type":"DOCKER","docker":{}}"#,
     );
     check::<TaskStatus>(
         r#"{"task_id":{"value":"t"},"state":"TASK_RUNNING","reason":"REASON_OF_TOMORROW",

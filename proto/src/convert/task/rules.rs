@@ -11,6 +11,7 @@ use resources::task_rules::{self, InvalidUse};
 use resources::value::Scalar;
 use thiserror::Error;
 
+use super::unsupported::{self, RunBy};
 use super::{AskedExecutor, AskedTask, Under, checks};
 use crate::mesos::v1;
 use crate::mesos::v1::{container_info, executor_info};
@@ -34,6 +35,8 @@ pub enum InvalidTask {
     Missing(&'static str),
     #[error("'{field}' must not be set {why}")]
     Forbidden { field: &'static str, why: &'static str },
+    #[error("'{field}' is not supported: {why}. Remove or change the field")]
+    Unsupported { field: &'static str, why: &'static str },
     #[error("'{0}' must not be negative")]
     Negative(&'static str),
     #[error("'{}' is no valid '{field}'", brief::text(value))]
@@ -64,7 +67,8 @@ impl AskedTask {
             return Err(InvalidTask::CommandXorExecutor);
         }
         let Some(executor) = &self.executor else {
-            return Ok(task_rules::together(&self.resources)?);
+            task_rules::together(&self.resources)?;
+            return unsupported::task(&self.message, RunBy::Agent);
         };
         match executor.kind() {
             Some(executor_info::Type::Default) => {
@@ -77,7 +81,9 @@ impl AskedTask {
             return Err(InvalidTask::Missing("executor.command"));
         }
         executor.check_alone(under)?;
-        Ok(task_rules::together(self.resources.iter().chain(&executor.resources))?)
+        task_rules::together(self.resources.iter().chain(&executor.resources))?;
+        unsupported::executor(&executor.message)?;
+        unsupported::task(&self.message, RunBy::Executor)
     }
 
     /// What holds for every task.
@@ -152,7 +158,10 @@ impl AskedExecutor {
             of_group(task)?;
         }
         let all = self.resources.iter().chain(tasks.iter().flat_map(|task| &task.resources));
-        Ok(task_rules::together(all)?)
+        task_rules::together(all)?;
+        unsupported::executor(&self.message)?;
+        let run_by = if self.message.command.is_some() { RunBy::Executor } else { RunBy::Agent };
+        tasks.iter().try_for_each(|task| unsupported::task(&task.message, run_by))
     }
 }
 

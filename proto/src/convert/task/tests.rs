@@ -110,14 +110,14 @@ fn commands_and_containers() {
         let source = json!({"type": "SANDBOX_PATH", "sandbox_path": sandbox_path});
         container(json!({"container_path": "a", "mode": "RW", "source": source}))
     };
-    good(path("a/b"));
+    bad(path("a/b"), "'container.volumes.source' is not supported");
     bad(path("a/../b"), "sandbox_path.path");
 }
 
 #[test]
 fn limits_lie_above_requests() {
     let limits = |name: &str, value: Value| json!({"limits": {name: {"value": value}}});
-    good(limits("cpus", json!(1.0)));
+    bad(limits("cpus", json!(1.0)), "'limits' is not supported");
     good(limits("mem", json!("Infinity")));
     bad(limits("disk", json!(5)), "'disk'");
     bad(limits("cpus", json!(0.5)), "limit");
@@ -162,6 +162,106 @@ fn groups_stand_or_fall_together() {
     assert!(group(json!({"resources": []}), &[json!({})]).is_err());
     assert!(group(json!({}), &[json!({"executor": executor(&json!({}))})]).is_err());
     assert!(group(json!({}), &[json!({"container": {"type": "DOCKER"}})]).is_err());
+    let container = json!({"container": {"type": "MESOS", "hostname": "h"}});
+    for refused in [group(container.clone(), &[json!({})]), group(json!({}), &[container])] {
+        assert_eq!(unsupported_field(refused), "container.hostname");
+    }
+}
+
+#[track_caller]
+fn unsupported_field(result: Result<(), InvalidTask>) -> &'static str {
+    match result {
+        Err(InvalidTask::Unsupported { field, .. }) => field,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn unsupported_container_fields_are_refused_by_name() {
+    let image = json!({"type": "DOCKER", "docker": {"name": "redis"}});
+    let volume = |key: &str, value: Value| {
+        let mut volume = json!({"container_path": "a", "mode": "RW", key: value});
+        if key == "image" {
+            volume["host_path"] = json!("/x");
+        }
+        json!([volume])
+    };
+    let host_path = json!({"type": "HOST_PATH", "host_path": {"path": "/x"}});
+    let parent = json!({"type": "SANDBOX_PATH", "sandbox_path": {"type": "PARENT", "path": "a"}});
+    let ports = json!([{"port_mappings": [{"host_port": 1, "container_port": 2}]}]);
+    // The last column says whether a custom executor receives the field of its task whole.
+    for (key, value, field, is_forwarded) in [
+        ("docker", json!({"image": "redis"}), "container.docker", false),
+        ("mesos", json!({"image": image}), "container.mesos.image", false),
+        ("linux_info", json!({"share_cgroups": false}), "container.linux_info", false),
+        (
+            "rlimit_info",
+            json!({"rlimits": [{"type": "RLMT_CORE"}]}),
+            "container.rlimit_info",
+            false,
+        ),
+        ("tty_info", json!({}), "container.tty_info", false),
+        ("volumes", volume("image", image.clone()), "container.volumes.image", false),
+        ("volumes", volume("source", host_path), "container.volumes.source", false),
+        ("volumes", volume("source", parent), "container.volumes.source", true),
+        ("type", json!("DOCKER"), "container.type", true),
+        ("hostname", json!("db"), "container.hostname", true),
+        ("network_infos", json!([{"name": "overlay"}]), "container.network_infos", true),
+        ("network_infos", ports, "container.network_infos", true),
+    ] {
+        let mut container = json!({"type": "MESOS"});
+        container[key] = value;
+        let more = json!({ "container": container });
+        assert_eq!(unsupported_field(judged(&task(&more))), field);
+        let on_executor = task(&json!({"command": null, "executor": executor(&more)}));
+        assert_eq!(unsupported_field(judged(&on_executor)), field);
+        let mut on_its_task = task(&json!({"command": null, "executor": executor(&json!({}))}));
+        on_its_task["container"] = container;
+        match is_forwarded {
+            true => assert_eq!(judged(&on_its_task), Ok(()), "{field}"),
+            false => assert_eq!(unsupported_field(judged(&on_its_task)), field),
+        }
+    }
+    good(json!({"container": {"type": "MESOS", "mesos": {}, "network_infos": [{}]}}));
+}
+
+/// The field numbers are Mesos': `type` MESOS, then one field with some content.
+#[test]
+fn unsupported_container_fields_are_found_in_protobuf() {
+    for (bytes, field) in [
+        (&b"\x1a\x03\x0a\x01x"[..], "container.docker"),
+        (b"\x2a\x04\x0a\x02\x08\x02", "container.mesos.image"),
+        (b"\x42\x02\x20\x01", "container.linux_info"),
+        (b"\x4a\x02\x0a\x00", "container.rlimit_info"),
+        (b"\x52\x00", "container.tty_info"),
+    ] {
+        let container = v1::ContainerInfo::decode(&[&b"\x08\x02"[..], bytes].concat()[..]).unwrap();
+        let info = v1::ExecutorInfo { container: Some(container), ..Default::default() };
+        assert_eq!(unsupported_field(unsupported::executor(&info)), field);
+    }
+}
+
+#[test]
+fn unsupported_check_fields_are_refused_by_name() {
+    let as_user = json!({"value": "x", "user": "u"});
+    let fetching = json!({"value": "x", "uris": [{"value": "/x"}]});
+    let health = |command: &Value| json!({"health_check": {"type": "COMMAND", "command": command}});
+    let check =
+        |command: &Value| json!({"check": {"type": "COMMAND", "command": {"command": command}}});
+    let ipv6 = json!({"port": 1, "protocol": "IPv6"});
+    for (more, field) in [
+        (health(&as_user), "health_check.command.user"),
+        (health(&fetching), "health_check.command.uris"),
+        (check(&as_user), "check.command.command.user"),
+        (check(&fetching), "check.command.command.uris"),
+        (json!({"health_check": {"type": "TCP", "tcp": ipv6}}), "health_check.tcp.protocol"),
+        (json!({"health_check": {"type": "HTTP", "http": ipv6}}), "health_check.http.protocol"),
+    ] {
+        assert_eq!(unsupported_field(judged(&task(&more))), field);
+    }
+    let mut same_user = health(&as_user);
+    same_user["command"] = as_user;
+    good(same_user);
 }
 
 #[test]
