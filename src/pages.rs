@@ -67,7 +67,9 @@ pub(crate) async fn follow_growth() {
 /// One figure of a process' memory, by its name in `/proc/<process>/status`.
 pub(crate) fn kibibytes(process: &str, name: &str) -> Result<u64, String> {
     let path = format!("/proc/{process}/status");
-    let text = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
+    let bytes = fs::read(&path).map_err(|error| format!("{path}: {error}"))?;
+    // The name of the process need not be UTF-8.
+    let text = String::from_utf8_lossy(&bytes);
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let number = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
     number.ok_or_else(|| format!("{path} names no {name}"))

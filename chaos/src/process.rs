@@ -18,12 +18,17 @@ const FLAG_ENVIRONMENT: &str = "HOLDFAST_";
 /// The variables of that prefix that are passed on: what is logged, and how.
 const LOG_ENVIRONMENT: [&str; 2] = ["HOLDFAST_LOG", "HOLDFAST_LOG_FORMAT"];
 
+/// A file of `/proc/PID`, empty if the process is gone. The name in it need not be UTF-8.
+fn read(pid: u32, file: &str) -> String {
+    String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default()).into()
+}
+
 /// Clock ticks between the kernel's start and the start of process `pid`; none when there is no
 /// such process, or only its remains. A zombie whose other threads are still ending is no remains:
 /// its sockets and files are open until the last of them is gone.
 #[must_use]
 pub fn started(pid: u32) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let stat = read(pid, "stat");
     // The name stands in parentheses and may hold anything, so fields count from the last one.
     let (_, fields) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
@@ -45,8 +50,7 @@ const PENDING_KILL: u64 = 1 << 8;
 /// started until the kernel has cleared it away.
 #[must_use]
 pub fn is_ending(pid: u32) -> bool {
-    let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
-    let (stat, status) = (read("stat"), read("status"));
+    let (stat, status) = (read(pid, "stat"), read(pid, "status"));
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
     // Of the fields of proc(5), the flags are number 9.
     let flags = fields.split_ascii_whitespace().nth(6).and_then(|flags| flags.parse::<u64>().ok());
@@ -61,7 +65,7 @@ pub fn is_ending(pid: u32) -> bool {
 /// Whether process `pid` was stopped by a signal, and stands still.
 #[must_use]
 pub fn is_stopped(pid: u32) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let stat = read(pid, "stat");
     stat.rsplit_once(')').is_some_and(|(_, fields)| fields.trim_start().starts_with('T'))
 }
 

@@ -9,7 +9,8 @@ const TICK: Duration = Duration::from_millis(10);
 
 /// Time that a process has spent so far, in user mode and in the kernel; none of one that is gone.
 pub(super) fn spent(pid: u32) -> Option<Duration> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let stat = String::from_utf8_lossy(&stat);
     // The name stands in parentheses and may hold anything, so fields count from the last one.
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11);

@@ -28,13 +28,13 @@ pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
 /// What the kernel says of this process, under the names that every dashboard knows.
 fn own() -> Vec<Sample> {
     let mut samples = Vec::new();
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let status = read("status");
     if let Some(kibibytes) = kibibytes(&status, "VmRSS:") {
         let help = "Resident memory.";
         let bytes = count(kibibytes.saturating_mul(1024));
         samples.push(Sample::gauge("process_resident_memory_bytes", help, bytes));
     }
-    if let Some(ticks) = ticks(&fs::read_to_string("/proc/self/stat").unwrap_or_default()) {
+    if let Some(ticks) = ticks(&read("stat")) {
         let help = "Processor time of this process.";
         let seconds = count(ticks) / TICKS_A_SECOND;
         samples.push(Sample::rising("process_cpu_seconds_total", help, seconds));
@@ -44,11 +44,16 @@ fn own() -> Vec<Sample> {
     if open > 0 {
         samples.push(Sample::gauge("process_open_fds", "Open files.", count(open)));
     }
-    let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
+    let limits = read("limits");
     if let Some(most) = open_files_max(&limits) {
         samples.push(Sample::gauge("process_max_fds", "Most open files.", count(most)));
     }
     samples
+}
+
+/// A file of `/proc/self`. The name of the process in it need not be UTF-8.
+fn read(file: &str) -> String {
+    String::from_utf8_lossy(&fs::read(format!("/proc/self/{file}")).unwrap_or_default()).into()
 }
 
 /// User and system time in `/proc/PID/stat`. The name before them may hold anything.
