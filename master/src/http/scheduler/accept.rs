@@ -23,7 +23,7 @@ use resources::validate::{self, FrameworkCaller};
 use super::super::App;
 use super::super::error::Failure;
 use super::super::incoming::Incoming;
-use crate::auth::{Authorizer, Forbidden};
+use crate::auth::Authorizer;
 use crate::leader::Consistency;
 use crate::leader::scheduler::{Ask, Offer};
 use crate::state::Frozen;
@@ -49,6 +49,7 @@ pub(super) async fn ask(
     let info = Arc::clone(&framework.info);
     let mut judge = Judge {
         authorizer: &app.config.authorizer,
+        admits_root: app.config.admits_root,
         under: Ground::of(framework_id, &offers),
         created: Vec::new(),
         framework_id,
@@ -94,6 +95,8 @@ impl Ground {
 /// Judges the operations of one ACCEPT, in order.
 struct Judge<'a> {
     authorizer: &'a Authorizer,
+    /// `--root-submissions`.
+    admits_root: bool,
     framework_id: &'a FrameworkId,
     info: Arc<FrameworkInfo>,
     state: Arc<Frozen>,
@@ -201,17 +204,21 @@ impl Judge<'_> {
             let (reason, message) = (StatusReason::TaskInvalid, UNKNOWN_OFFERS.to_owned());
             return Some(TaskRefusal { reason, message });
         }
-        if let Err(forbidden) = self.may_run(asked.user()) {
-            let (reason, message) = (StatusReason::TaskUnauthorized, forbidden.to_string());
-            return Some(TaskRefusal { reason, message });
+        if let Err(message) = self.may_run(asked.user()) {
+            return Some(TaskRefusal { reason: StatusReason::TaskUnauthorized, message });
         }
         let invalid = asked.check(&self.under()).err()?;
         Some(TaskRefusal { reason: StatusReason::TaskInvalid, message: invalid.to_string() })
     }
 
-    fn may_run(&self, user: Option<&str>) -> Result<(), Forbidden> {
+    fn may_run(&self, user: Option<&str>) -> Result<(), String> {
         let user = user.unwrap_or(&self.info.user);
-        self.authorizer.task(self.info.principal.as_ref(), user)
+        if user == "root" && !self.admits_root {
+            let text = "user 'root' may not run tasks with --root-submissions=false";
+            return Err(format!("{text}; name another user in 'command.user'"));
+        }
+        let allowed = self.authorizer.task(self.info.principal.as_ref(), user);
+        allowed.map_err(|forbidden| forbidden.to_string())
     }
 
     fn launch_group(
@@ -258,12 +265,11 @@ impl Judge<'_> {
             let (reason, message) = (StatusReason::TaskGroupInvalid, UNKNOWN_OFFERS.to_owned());
             return Some(TaskRefusal { reason, message });
         }
-        for task in tasks {
-            if let Err(forbidden) = self.may_run(task.user().or_else(|| executor.user())) {
-                let (reason, message) =
-                    (StatusReason::TaskGroupUnauthorized, forbidden.to_string());
-                return Some(TaskRefusal { reason, message });
-            }
+        // A custom executor is a process too, and its user may differ from those of its tasks.
+        let own = executor.message.command.is_some().then(|| executor.user());
+        let mut users = tasks.iter().map(|task| task.user().or_else(|| executor.user())).chain(own);
+        if let Err(message) = users.try_for_each(|user| self.may_run(user)) {
+            return Some(TaskRefusal { reason: StatusReason::TaskGroupUnauthorized, message });
         }
         let invalid: InvalidTask = executor.check_group(tasks, &self.under()).err()?;
         let (reason, message) = (StatusReason::TaskGroupInvalid, invalid.to_string());
