@@ -1,8 +1,9 @@
 //! Flags of `holdfast agent` and what they mean once read. The only place where the agent's
 //! flags are parsed; must not look at the machine (that is `detect.rs`). Next: `config/tls.rs`,
-//! `config/access.rs`.
+//! `config/access.rs`, `config/environment.rs`.
 
 mod access;
+mod environment;
 mod tls;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,6 +94,10 @@ pub struct Flags {
     /// Time between asking an executor to end and killing it
     #[arg(long, value_name = "DURATION", default_value = "5secs")]
     pub executor_shutdown_grace_period: String,
+    /// Variables for every task and executor: a JSON object, or a file of it. Of the agent's own
+    /// they inherit only PATH, the locale and TZ
+    #[arg(long, value_name = "JSON|FILE")]
+    pub executor_environment_variables: Option<String>,
     /// What happens to old executors at a start: reconnect or cleanup
     #[arg(long, value_name = "reconnect|cleanup", default_value = "reconnect")]
     pub recover: String,
@@ -233,6 +238,8 @@ pub struct Config {
     pub boot_id: Option<String>,
     /// How long executors may take, and what becomes of old ones.
     pub executors: Executors,
+    /// Variables that every task and executor starts with.
+    pub executor_environment: BTreeMap<String, String>,
     /// Every flag with its value, for `/state`.
     pub flags: BTreeMap<String, String>,
     /// Flags that were given but change nothing yet.
@@ -256,6 +263,32 @@ pub struct Executors {
     pub shutdown_grace: Duration,
     /// Whether executors of earlier runs are ended, and the agent with them.
     pub is_cleanup: bool,
+}
+
+impl Config {
+    /// What anybody who reaches the agent's port can do, each with its remedy.
+    pub(crate) fn exposures(&self) -> Vec<&'static str> {
+        let Access { required, executor_tokens, .. } = &self.access;
+        let checks = [
+            (
+                required.readonly,
+                "anybody can read state, sandboxes and volumes; set --authenticate-http-readonly",
+            ),
+            (
+                required.readwrite,
+                "anybody can read files through /api/v1; set --authenticate-http-readwrite",
+            ),
+            (
+                executor_tokens.is_some(),
+                "anybody can act as a custom executor; set --authenticate-http-executors",
+            ),
+            (
+                self.identity.as_ref().is_some_and(|identity| identity.serves),
+                "HTTP is not encrypted; set --tls-cert and --tls-key",
+            ),
+        ];
+        checks.into_iter().filter(|(is_closed, _)| !is_closed).map(|(_, text)| text).collect()
+    }
 }
 
 impl Flags {
@@ -306,6 +339,10 @@ impl Flags {
             reconfiguration_policy: policy(&self.reconfiguration_policy)?,
             boot_id: self.boot_id,
             executors,
+            executor_environment: environment::of_tasks(
+                self.executor_environment_variables.as_deref(),
+                std::env::vars_os(),
+            )?,
             flags,
             not_in_force,
             log_file: self.external_log_file.filter(|path| !path.is_empty()).map(PathBuf::from),
@@ -352,6 +389,7 @@ impl Flags {
     }
 
     fn texts(&self) -> BTreeMap<String, String> {
+        let variables = self.executor_environment_variables.as_deref().map(environment::shown);
         let optional = [
             ("master", &self.master),
             ("join_cluster", &self.join_cluster),
@@ -366,6 +404,7 @@ impl Flags {
             ("tls_ca", &self.tls.tls_ca),
             ("boot_id", &self.boot_id),
             ("external_log_file", &self.external_log_file),
+            ("executor_environment_variables", &variables),
         ];
         let always = [
             ("listen", &self.listen),

@@ -158,7 +158,10 @@ async fn v1_executor(
     match recovered(server) {
         None => recovering(),
         Some(_) if parts.method != Method::POST => not_post(&parts.method),
-        Some(driver) => executor::call(&parts.headers, body, &driver).await,
+        Some(driver) => {
+            let tokens = server.access.executor_tokens.as_deref();
+            executor::call(&parts.headers, body, &driver, tokens).await
+        }
     }
 }
 

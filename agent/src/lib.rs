@@ -190,8 +190,17 @@ async fn live(config: Config) -> Result<(), RunError> {
     let failed = |source| RunError::Listen { address: listen.clone(), source };
     let listener = TcpListener::bind((config.listen.host.as_str(), config.listen.port)).await;
     let listener = listener.map_err(failed)?;
-    let config = with_bound_port(config, listener.local_addr().map_err(failed)?.port());
+    let bound = listener.local_addr().map_err(failed)?;
+    let config = with_bound_port(config, bound.port());
     info!(listen = %config.listen, advertise = %config.advertise, "agent starts");
+    if !bound.ip().to_canonical().is_loopback() {
+        for exposure in config.exposures() {
+            warn!(listen = %config.listen, "open to the network: {exposure}");
+        }
+    }
+    if !rustix::process::geteuid().is_root() {
+        warn!("the agent is not root: all tasks run as its own user, whichever user they name");
+    }
 
     let (stop, stopped) = watch::channel(false);
     let (driver_tx, driver_rx) = watch::channel(None);
@@ -244,6 +253,12 @@ async fn serve_orders(
     };
     let recovered = recovered.map_err(|error| RunError::Corrupt(error.to_string()))??;
     let work_dir = config.work_dir.clone();
+    if let Some(tokens) = &config.access.executor_tokens {
+        let path = work_dir.join(runner::token::KEY_FILE);
+        tokens.load_key(&path).map_err(|source| RunError::io(&path, source))?;
+        // Before any call is served: an executor may be back before it has been looked for.
+        recovered.core.executors().for_each(|(name, row)| tokens.admit(name, &row.container));
+    }
     let driver = Driver::start(recovered, Program::own())
         .map_err(|source| RunError::io(&work_dir, source))?;
     let handle = driver.handle();

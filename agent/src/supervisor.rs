@@ -1,18 +1,22 @@
 //! The supervisor of one executor: a small process of its own session, which outlives the agent.
 //! It runs commands for the agent or watches over a custom executor, and writes down what comes
 //! of them before it tells anybody. Knows no framework and no master. Next: `supervisor/voice.rs`
-//! (words), `supervisor/sandbox.rs` (before a process), `supervisor/process.rs` (processes),
+//! (words), `supervisor/sandbox.rs` (before a process), `supervisor/user.rs` (credentials),
+//! `supervisor/fetch.rs` (URIs), `supervisor/process.rs` and `supervisor/keeper.rs` (processes),
 //! `supervisor/tasks.rs` (what becomes of tasks), `supervisor/probe.rs` (checks).
 //!
 //! The agent starts it with a socket as its standard input, on which the job comes; a restarted
 //! agent finds it by the socket in the directory of the run. When the last process has ended it
 //! writes its last word and ends.
 
+mod fetch;
+mod keeper;
 mod probe;
 mod process;
 mod sandbox;
 mod tasks;
 mod text;
+mod user;
 mod voice;
 
 use std::io::{self, BufReader};
@@ -27,10 +31,10 @@ use std::time::{Duration, Instant};
 use self::process::{Exit, reap_orphans};
 use self::tasks::Troop;
 use self::voice::Voice;
-use crate::runner::job::{Claim, Finding, Job, JobOrder, Proof, SOCKET, Said, read_frame};
+use crate::runner::job::{
+    Claim, Finding, Job, JobOrder, PROOF_VERSION, Proof, SOCKET, Said, read_frame,
+};
 
-/// Version of the form of a proof.
-const PROOF_VERSION: u32 = 1;
 /// How often processes that lost their parent are looked after.
 const ORPHANS_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a supervisor that was given nothing to do waits for it.
@@ -60,15 +64,18 @@ pub fn supervise() -> ExitCode {
 
 fn run() -> io::Result<()> {
     let agent = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    // It fails for the leader of a group only, which the agent does not make of it.
+    // It fails for the leader of a group only, which a keeper is and a supervisor is not.
     let _session = rustix::process::setsid();
     agent.set_read_timeout(Some(JOB_TIMEOUT))?;
     let mut orders = BufReader::new(agent.try_clone()?);
-    let Some(JobOrder::Begin(job)) = read_frame(&mut orders)? else {
-        return Err(io::Error::other("no job came"));
-    };
+    let first = read_frame(&mut orders)?;
     agent.set_read_timeout(None)?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+    let job = match first {
+        Some(JobOrder::Begin(job)) => job,
+        Some(JobOrder::Keep) => return keeper::keep(&mut orders, agent),
+        _ => return Err(io::Error::other("no job came")),
+    };
     std::env::set_current_dir(&job.run)?;
     // Before any thread: the namespace is that of the thread which makes it.
     let may_mount = sandbox::separate(&job);
@@ -86,7 +93,7 @@ fn run() -> io::Result<()> {
             }
         }
     })?;
-    attend(*job, may_mount, &mut voice, &inputs, &inbox)
+    attend(&job, may_mount, &mut voice, &inputs, &inbox)
 }
 
 fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<()> {
@@ -105,7 +112,7 @@ fn read_orders(mut orders: BufReader<UnixStream>, inputs: Sender<Input>) -> impl
 
 /// Starts what the job says, and stays with it to its end.
 fn attend(
-    job: Job,
+    job: &Job,
     may_mount: bool,
     voice: &mut Voice,
     inputs: &Sender<Input>,
@@ -119,7 +126,7 @@ fn attend(
         boot_id: job.boot_id.clone(),
     };
     let run = std::env::current_dir()?;
-    let mut troop = Troop::new(&job, may_mount, inputs.clone());
+    let mut troop = Troop::new(job, may_mount, inputs.clone());
     voice.say(troop.accept(&job.tasks));
     if !Claim::stake(&run, &proof)? {
         return Ok(());
@@ -134,6 +141,11 @@ fn attend(
             .map_or(ORPHANS_INTERVAL, |at| at.saturating_duration_since(Instant::now()));
         match inbox.recv_timeout(wait) {
             Ok(Input::Order(order)) => {
+                // Fetching may take long, and an agent that restarts meanwhile reports tasks as
+                // dropped unless they are recorded as accepted.
+                if let JobOrder::Add(plans) = &order {
+                    voice.say(troop.accept(plans));
+                }
                 let words = troop.obey(order);
                 troop.speak(voice, words);
             }

@@ -11,5 +11,7 @@ pub(crate) mod pilot;
 mod restart;
 pub(crate) mod rig;
 mod supervised;
+mod task_ends;
+mod task_users;
 pub(crate) mod task_words;
 mod volume_reports;

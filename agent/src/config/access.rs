@@ -1,10 +1,13 @@
 //! Who may ask this agent for what, by flag. Must not know what there is to ask for.
 
+use std::sync::Arc;
+
 use clap::{ArgAction, Args};
 use edge::auth::{Acls, Authenticator, Authorizer, Credentials, Required};
 use edge::given;
 
 use super::{ConfigError, read_file, wrong};
+use crate::runner::token::Tokens;
 
 /// Flags about those who ask over HTTP.
 #[derive(Debug, Clone, Default, Args)]
@@ -20,6 +23,10 @@ pub struct AccessFlags {
     #[arg(long, num_args = 0..=1, require_equals = true, action = ArgAction::Set)]
     #[arg(value_name = "BOOL", default_value = "false", default_missing_value = "true")]
     pub authenticate_http_readwrite: bool,
+    /// Ask custom executors for the bearer token in their MESOS_EXECUTOR_AUTHENTICATION_TOKEN
+    #[arg(long, num_args = 0..=1, require_equals = true, action = ArgAction::Set)]
+    #[arg(value_name = "BOOL", default_value = "false", default_missing_value = "true")]
+    pub authenticate_http_executors: bool,
     /// Access control lists as in Mesos: JSON, or a file of it as `path` or `file://path`
     #[arg(long, value_name = "JSON|FILE")]
     pub acls: Option<String>,
@@ -32,6 +39,10 @@ pub struct Access {
     pub authenticator: Authenticator,
     /// Tells what they may do.
     pub authorizer: Authorizer,
+    /// Where credentials are required.
+    pub(crate) required: Required,
+    /// Set when custom executors have to authenticate.
+    pub(crate) executor_tokens: Option<Arc<Tokens>>,
 }
 
 impl AccessFlags {
@@ -53,7 +64,8 @@ impl AccessFlags {
         let acls = self.acls.as_deref().filter(is_given).map(acls_of).transpose()?;
         let authorizer = acls.map(Authorizer::new).unwrap_or_default();
         let authenticator = Authenticator::new(credentials.unwrap_or_default(), required);
-        Ok(Access { authenticator, authorizer })
+        let executor_tokens = self.authenticate_http_executors.then(Arc::default);
+        Ok(Access { authenticator, authorizer, required, executor_tokens })
     }
 
     /// These flags in Mesos' spelling.
@@ -61,6 +73,7 @@ impl AccessFlags {
         let switches = [
             ("authenticate_http_readonly", self.authenticate_http_readonly),
             ("authenticate_http_readwrite", self.authenticate_http_readwrite),
+            ("authenticate_http_executors", self.authenticate_http_executors),
         ];
         let switches = switches.map(|(name, is_on)| (name, Some(is_on.to_string())));
         let texts =

@@ -93,3 +93,19 @@ fn secret_is_not_shown() {
     assert!(!format!("{config:?}").contains("s3"));
     assert_eq!(config.credential.unwrap().header(), "Basic cDpzMw==");
 }
+
+#[test]
+fn each_exposure_names_the_flag_that_closes_it() {
+    let flags = |more: &[&str]| -> Vec<&str> {
+        let exposures = read(more).unwrap().exposures();
+        exposures.into_iter().map(|text| text.split_once("; set ").unwrap().1).collect()
+    };
+    let all = [
+        "--authenticate-http-readonly",
+        "--authenticate-http-readwrite",
+        "--authenticate-http-executors",
+        "--tls-cert and --tls-key",
+    ];
+    assert_eq!(flags(&[]), all);
+    assert_eq!(flags(&[all[2]]), [all[0], all[1], all[3]]);
+}

@@ -15,7 +15,7 @@ use super::{Server, plain, shapes};
 use crate::core::tasks::row::{ExecutorKind, FrameworkRow};
 use crate::driver::{ExecutorView, TaskView, View};
 
-/// Whose credentials an endpoint asks for; none for open ones. Executors have none to show.
+/// Whose credentials an endpoint asks for; none for open ones. Executors show a token instead.
 fn realm(path: &str) -> Option<Realm> {
     match path {
         "/health" | "/version" | "/api/v1/executor" => None,

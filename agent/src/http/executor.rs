@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use edge::media::{self, Media};
@@ -27,13 +27,23 @@ use super::api::{bad, decode, not_acceptable};
 use super::plain;
 use crate::core::tasks::event::TaskEvent;
 use crate::driver::{ExecutorRefusal, Handle, Subscription};
+use crate::runner::token::{Claims, Tokens};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
 /// Largest `data` of a status (architecture §4).
 const DATA_BYTES_MAX: usize = 64 << 10;
 
 /// Answers one call, whose method is checked already.
-pub(super) async fn call(headers: &HeaderMap, body: &Bytes, driver: &Handle) -> Response {
+pub(super) async fn call(
+    headers: &HeaderMap,
+    body: &Bytes,
+    driver: &Handle,
+    tokens: Option<&Tokens>,
+) -> Response {
+    let claims = match tokens.map(|tokens| claims(tokens, headers)) {
+        Some(None) => return unauthenticated(),
+        claims => claims.flatten(),
+    };
     let call: Call = match decode(headers, body) {
         Ok(call) => call,
         Err(refusal) => return *refusal,
@@ -49,6 +59,10 @@ pub(super) async fn call(headers: &HeaderMap, body: &Bytes, driver: &Handle) -> 
         (Err(error), _) => return invalid(&format!("'framework_id' is invalid: {error}")),
         (_, Err(error)) => return invalid(&format!("'executor_id' is invalid: {error}")),
     };
+    if tokens.zip(claims).is_some_and(|(tokens, claims)| !tokens.allows(&claims, &executor)) {
+        let text = format!("The token was not issued to the current run of executor {executor}");
+        return plain(StatusCode::FORBIDDEN, text);
+    }
     match kind {
         Type::Subscribe => {
             let Some(subscribe) = call.subscribe else {
@@ -90,6 +104,17 @@ pub(super) async fn call(headers: &HeaderMap, body: &Bytes, driver: &Handle) -> 
         }
         Type::Unknown => invalid("Expecting 'type' to be present"),
     }
+}
+
+fn claims(tokens: &Tokens, headers: &HeaderMap) -> Option<Claims> {
+    tokens.verify(headers.get(AUTHORIZATION)?.to_str().ok()?)
+}
+
+fn unauthenticated() -> Response {
+    let challenge = [(WWW_AUTHENTICATE, r#"Bearer realm="mesos-agent-executor""#)];
+    let text =
+        "Missing or invalid token; send MESOS_EXECUTOR_AUTHENTICATION_TOKEN as a bearer token";
+    (StatusCode::UNAUTHORIZED, challenge, text).into_response()
 }
 
 fn invalid(reason: &str) -> Response {

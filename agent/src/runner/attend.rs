@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -21,13 +22,19 @@ use resources::opaque::Opaque;
 use resources::task::{ExecutorName, StatusSource, TaskStatus};
 use resources::time::Timestamp;
 
-use super::Program;
-use super::job::{self, Claim, Finding, Job, JobOrder, Record, SOCKET, framed, words_after};
+use super::job::{
+    self, Claim, Finding, Job, JobOrder, PROOF_VERSION, Proof, Record, SOCKET, TaskPlan, framed,
+    words_after,
+};
 use super::process;
+use super::{Program, launch_failure};
 use crate::core::tasks::event::{Found, Said, TaskEvent, Word};
 use crate::core::tasks::row::ExecutorRow;
 use crate::driver::Events;
 use crate::failpoint;
+
+/// Pause after a thread could not be started.
+const THREAD_RETRY: Duration = Duration::from_secs(1);
 
 /// Looks after one executor.
 pub(super) struct Attendant {
@@ -54,7 +61,7 @@ impl Attendant {
         match begun {
             Ok((child, stream)) => {
                 debug!(executor = %self.name, container = self.row.container, "executor started");
-                self.stay(stream, Some(child)).await;
+                self.stay(stream, Some(child), PROOF_VERSION).await;
             }
             Err(error) => {
                 let reason = format!("cannot start the supervisor: {error}");
@@ -91,27 +98,22 @@ impl Attendant {
             }
             Err(error) => {
                 error!(executor = %self.name, %error, "the run of an executor cannot be read");
+                self.kill_leftovers(None).await;
                 self.events.send(TaskEvent::Found(self.name, Found::Vanished)).await;
                 return;
             }
         };
         match found {
-            (Some(stream), _) => {
+            (Some(stream), proof) => {
                 self.pass_on().await;
                 self.events.send(TaskEvent::Found(self.name.clone(), Found::Alive)).await;
                 info!(executor = %self.name, "executor found again");
-                self.stay(stream, None).await;
+                self.stay(stream, None, proof.version).await;
             }
             (None, proof) => {
                 if !self.pass_on().await {
-                    let is_here = proof.boot_id == self.boot_id;
-                    let cleared = apart(move || {
-                        if is_here {
-                            end_session(proof.pid, Some(proof.started));
-                        }
-                    });
-                    if !cleared.await {
-                        warn!(executor = %self.name, "what is left of it was not looked for");
+                    if proof.boot_id == self.boot_id {
+                        self.kill_leftovers(Some((proof.pid, Some(proof.started)))).await;
                     }
                     self.events.send(TaskEvent::Found(self.name, Found::Vanished)).await;
                 }
@@ -121,7 +123,7 @@ impl Attendant {
 
     /// Hands orders to the supervisor and its words to the core until it ends. Cancel-safe: a
     /// byte that is read says only that there are words, and an order is written as a whole.
-    async fn stay(&mut self, stream: UnixStream, child: Option<Child>) {
+    async fn stay(&mut self, stream: UnixStream, child: Option<Child>, version: u32) {
         let session = child.as_ref().and_then(Child::id);
         let (mut reader, mut writer) = stream.into_split();
         let mut bytes = [0; 64];
@@ -135,7 +137,14 @@ impl Attendant {
                     }
                 }
                 order = self.orders.recv() => {
-                    let Some(order) = order else { break };
+                    // The agent stops, and the executor runs on.
+                    let Some(order) = order else { return };
+                    if let JobOrder::Add(plans) = &order
+                        && version < PROOF_VERSION
+                        && self.refuses_as_root(plans).await
+                    {
+                        continue;
+                    }
                     let Ok(frame) = framed(&order) else { continue };
                     if writer.write_all(&frame).await.is_err() {
                         debug!(executor = %self.name, "the supervisor takes no orders any more");
@@ -152,15 +161,38 @@ impl Attendant {
         // A word may have come between the last look and the end.
         if !has_ended && !self.pass_on().await {
             let run = self.run.clone();
-            let cleared = apart(move || match (session, Claim::settle(&run)) {
-                (_, Ok(Claim::Supervisor(proof))) => end_session(proof.pid, Some(proof.started)),
-                (Some(session), _) => end_session(session, None),
-                (None, _) => {}
-            });
-            if !cleared.await {
-                warn!(executor = %self.name, "what is left of it was not looked for");
-            }
+            let supervisor = match spawn_blocking(move || Claim::settle(&run)).await {
+                Ok(Ok(Claim::Supervisor(proof))) => Some((proof.pid, Some(proof.started))),
+                _ => session.map(|session| (session, None)),
+            };
+            self.kill_leftovers(supervisor).await;
             self.events.send(TaskEvent::Vanished(self.name.clone())).await;
+        }
+    }
+
+    /// Fails a group for which a supervisor of version 1 would act as root; true if it did.
+    async fn refuses_as_root(&self, plans: &[TaskPlan]) -> bool {
+        let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+        if plans.iter().all(|plan| is_safe_in_version_1(&plan.process, &passwd)) {
+            return false;
+        }
+        let reason = "its executor was started by an older agent, and supports neither URIs nor \
+                      users that are not in /etc/passwd; launch the group on a new executor";
+        for task_id in plans.iter().filter_map(|plan| TaskId::parse(plan.task_id.as_str()).ok()) {
+            self.events.send(launch_failure(&self.name, task_id, reason)).await;
+        }
+        true
+    }
+
+    /// Kills what a lost supervisor (its pid and start time) has left, and waits until it is gone.
+    async fn kill_leftovers(&self, supervisor: Option<(u32, Option<u64>)>) {
+        loop {
+            let container = self.row.container.clone();
+            if apart(move || kill_leftovers(supervisor, &container)).await {
+                return;
+            }
+            warn!(executor = %self.name, "cannot start a thread to kill its processes; retrying");
+            tokio::time::sleep(THREAD_RETRY).await;
         }
     }
 
@@ -279,9 +311,7 @@ fn check_status(finding: &Finding) -> v1::CheckStatusInfo {
 /// Makes the directory of the run and starts its supervisor, with the job on its way.
 fn begin(run: &Path, program: &Program, job: Job) -> io::Result<(Child, UnixStream)> {
     use std::io::Write as _;
-    use std::os::unix::fs::DirBuilderExt as _;
-    let mut builder = std::fs::DirBuilder::new();
-    builder.recursive(true).mode(0o700).create(run)?;
+    job::make_run_directory(run)?;
     failpoint::pass("the directory of a run is made");
     let (mut ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     let mut command = Command::new(&program.path);
@@ -298,13 +328,13 @@ fn begin(run: &Path, program: &Program, job: Job) -> io::Result<(Child, UnixStre
 }
 
 /// Whether the process that wrote the proof is still that process.
-fn claim_stands(proof: &job::Proof) -> bool {
+fn claim_stands(proof: &Proof) -> bool {
     process::started(proof.pid) == Some(proof.started)
 }
 
 /// A proof that names nobody here.
-fn proof_of_another_boot() -> job::Proof {
-    job::Proof { version: 0, pid: 0, started: 0, boot_id: String::new() }
+fn proof_of_another_boot() -> Proof {
+    Proof { version: 0, pid: 0, started: 0, boot_id: String::new() }
 }
 
 /// The socket of a supervisor; none when it has just ended. The path may be longer than a
@@ -321,19 +351,28 @@ fn open(run: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
     }
 }
 
-/// Kills a supervisor that does not answer, and what one started that is no more. Its number
-/// may be another process' by now, which then leads a session of its own.
-fn end_session(supervisor: u32, started: Option<u64>) {
-    let found = process::started(supervisor);
-    if found.is_some() && found != started {
-        return;
-    }
-    let members = || {
-        let mut all = process::processes();
-        all.retain(|pid| process::session(*pid) == Some(supervisor));
-        all
+fn is_safe_in_version_1(process: &job::ProcessPlan, passwd: &str) -> bool {
+    let user = process.user.as_deref();
+    let is_listed = passwd.lines().any(|line| line.split(':').next() == user);
+    is_listed && (process.files.is_empty() || user == Some("root"))
+}
+
+/// Without their supervisor, processes are recognised by its session, by the container id in their
+/// environment, or by an ancestor with one of the two.
+fn kill_leftovers(supervisor: Option<(u32, Option<u64>)>, container: &str) {
+    // The pid may belong to another process by now, which then leads a session of its own.
+    let is_ours = |(pid, started): &(u32, Option<u64>)| {
+        process::started(*pid).is_none_or(|found| Some(found) == *started)
     };
-    process::kill_until_gone(members, || ());
+    let session = supervisor.filter(is_ours).map(|(pid, _)| pid);
+    let variable = format!("MESOS_CONTAINER_ID={container}");
+    process::kill_until_gone(|| {
+        let table = process::table();
+        let found = table
+            .iter()
+            .filter(|it| Some(it.session) == session || process::has_variable(it.pid, &variable));
+        process::with_descendants(&table, found.map(|it| it.pid).collect())
+    });
 }
 
 /// Does something that may wait for long on a thread of its own, which the end of the runtime
@@ -346,4 +385,38 @@ async fn apart(work: impl FnOnce() + Send + 'static) -> bool {
         let _unheard = done_tx.send(());
     });
     spawned.is_ok() && done.await.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runner::job::{FilePlan, ProcessPlan};
+
+    #[test]
+    fn an_old_supervisor_gets_nothing_that_it_would_do_as_root() {
+        let passwd = "root:x:0:0::/root:/bin/sh\nann:x:1000:1000::/:/bin/sh\n";
+        let file = FilePlan {
+            source: "/x".into(),
+            name: "x".to_owned(),
+            is_executable: false,
+            is_extracted: false,
+        };
+        for (user, fetches, is_safe) in [
+            (Some("ann"), false, true),
+            (Some("root"), true, true),
+            (Some("ann"), true, false),
+            (Some("from-ldap"), false, false),
+            (None, false, false),
+        ] {
+            let plan = ProcessPlan {
+                program: job::Program::Shell("true".to_owned()),
+                environment: std::collections::BTreeMap::new(),
+                directory: "/s".into(),
+                user: user.map(str::to_owned),
+                volumes: Vec::new(),
+                files: fetches.then(|| file.clone()).into_iter().collect(),
+            };
+            assert_eq!(is_safe_in_version_1(&plan, passwd), is_safe, "{user:?} {fetches}");
+        }
+    }
 }

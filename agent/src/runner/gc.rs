@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -15,6 +16,7 @@ use tracing::{debug, info, warn};
 
 use super::job::WORDS;
 use super::plan::run_directory;
+use super::volume::PRIVATE;
 use crate::volumes::directory::{open_root, remove};
 
 /// Longest time between two looks.
@@ -69,6 +71,7 @@ fn sweep_once(work_dir: &Path, delay: Duration, live: &BTreeSet<String>) -> Dura
         let run = run_directory(work_dir, container);
         let age = age_of(&run.join(WORDS)).or_else(|| age_of(&sandbox)).unwrap_or_default();
         if age < delay {
+            close(&sandbox);
             next = next.min(delay - age);
             continue;
         }
@@ -81,6 +84,16 @@ fn sweep_once(work_dir: &Path, delay: Duration, live: &BTreeSet<String>) -> Dura
         }
     }
     next
+}
+
+/// Closes the sandbox of an ended run to other users; older agents left them open. Running ones
+/// stay as they are, because their processes may depend on that.
+fn close(sandbox: &Path) {
+    let is_open = fs::metadata(sandbox).is_ok_and(|found| found.permissions().mode() & 0o066 != 0);
+    if is_open && let Err(error) = fs::set_permissions(sandbox, fs::Permissions::from_mode(PRIVATE))
+    {
+        warn!(path = %sandbox.display(), %error, "a sandbox stays readable by other users");
+    }
 }
 
 /// Every run of every executor; links such as `latest` are none.
@@ -112,30 +125,13 @@ fn clear(path: &Path) -> std::io::Result<()> {
     if fs::symlink_metadata(path).is_err() {
         return Ok(());
     }
-    for mounted in mounts_below(path) {
-        rustix::mount::unmount(&mounted, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
+    let mounts = crate::disks::mount_points().map_err(std::io::Error::other)?;
+    // Innermost first.
+    for mounted in mounts.iter().rev().filter(|place| place.starts_with(path)) {
+        rustix::mount::unmount(mounted, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
     }
     let parent = open_root(parent)?;
     remove(&parent, &CString::new(name.as_bytes())?)
-}
-
-/// Places below a path where something is mounted, innermost first.
-fn mounts_below(path: &Path) -> Vec<PathBuf> {
-    let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let place = |line: &str| Some(PathBuf::from(unescaped(line.split(' ').nth(4)?)));
-    let mut found: Vec<PathBuf> =
-        table.lines().filter_map(place).filter(|place| place.starts_with(path)).collect();
-    found.reverse();
-    found
-}
-
-/// The table has spaces and the like as `\040`.
-fn unescaped(text: &str) -> String {
-    let mut plain = text.to_owned();
-    for (code, character) in [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")] {
-        plain = plain.replace(code, character);
-    }
-    plain
 }
 
 /// Folders that hold nothing any more go with their last run; one that holds something stays.
@@ -156,6 +152,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn open_sandboxes_are_closed_when_their_run_has_ended() {
+        let folder = tempfile::tempdir().unwrap();
+        let runs = folder.path().join("slaves/S0/frameworks/f/executors/t/runs");
+        for run in ["ended", "live"] {
+            fs::create_dir_all(runs.join(run)).unwrap();
+            fs::set_permissions(runs.join(run), fs::Permissions::from_mode(0o755)).unwrap();
+        }
+        sweep_once(folder.path(), INTERVAL_MAX, &BTreeSet::from(["live".to_owned()]));
+        let mode = |run| fs::metadata(runs.join(run)).unwrap().permissions().mode() & 0o777;
+        assert_eq!((mode("ended"), mode("live")), (0o700, 0o755));
+    }
+
+    #[test]
     fn v05_nothing_outside_is_removed() {
         let folder = tempfile::tempdir().unwrap();
         let work_dir = folder.path();
@@ -169,12 +178,21 @@ mod tests {
         }
         std::os::unix::fs::symlink(runs.join("live"), runs.join("latest")).unwrap();
         fs::create_dir(runs.join("old/mounted")).unwrap();
-        let is_mounted = rustix::mount::mount_bind(&volume, runs.join("old/mounted")).is_ok();
+        let elsewhere = work_dir.join(std::ffi::OsStr::from_bytes(b"not-utf8-\xff"));
+        fs::create_dir(&elsewhere).unwrap();
+        let mount = |place: &Path| rustix::mount::mount_bind(&volume, place).is_ok();
+        let is_mounted = mount(&runs.join("old/mounted")) && mount(&elsewhere);
+        if !is_mounted {
+            test_support::skip("needs the right to mount");
+        }
         let live = BTreeSet::from(["live".to_owned()]);
         let wait = sweep_once(work_dir, Duration::from_secs(60), &live);
         assert!(wait <= Duration::from_secs(60) && runs.join("old").exists());
         sweep_once(work_dir, Duration::ZERO, &live);
-        assert!(!runs.join("old").exists(), "mounted: {is_mounted}");
+        if is_mounted {
+            rustix::mount::unmount(&elsewhere, UnmountFlags::DETACH).unwrap();
+        }
+        assert!(!runs.join("old").exists());
         assert!(runs.join("live/data/precious").exists());
         sweep_once(work_dir, Duration::ZERO, &BTreeSet::new());
         assert!(!work_dir.join("slaves/S0/frameworks/f").exists());

@@ -17,6 +17,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -29,6 +30,11 @@ use resources::task::{StatusReason, TaskState};
 pub(crate) const PROOF: &str = "proof";
 pub(crate) const WORDS: &str = "words";
 pub(crate) const SOCKET: &str = "s";
+/// Directory in the sandbox of a DEFAULT executor that holds those of its tasks.
+pub(crate) const TASKS: &str = "tasks";
+/// What this supervisor writes into its proof. Version 1 knows only the users in `/etc/passwd`,
+/// runs the tasks of others as root, and fetches as root.
+pub(crate) const PROOF_VERSION: u32 = 2;
 /// What stands in a proof that no supervisor wrote.
 const VOID: &str = "void";
 /// Longest frame, both ways: the plans of one group of tasks.
@@ -52,6 +58,8 @@ pub(crate) enum JobOrder {
     ShutDown,
     /// End everything at once, without a word on any task.
     Destroy,
+    /// The first one from a supervisor to a keeper; never sent by an agent.
+    Keep,
 }
 
 /// What a supervisor is for.
@@ -69,6 +77,20 @@ pub(crate) struct Job {
     pub(crate) executor: Option<ProcessPlan>,
     /// The tasks to begin with.
     pub(crate) tasks: Vec<TaskPlan>,
+    /// Set for a DEFAULT executor.
+    #[serde(default)]
+    pub(crate) group: Option<GroupPlan>,
+}
+
+/// What a DEFAULT executor has besides its tasks.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct GroupPlan {
+    /// The framework's user, who gets the volumes.
+    pub(crate) user: Option<String>,
+    /// Volumes in the executor's own sandbox.
+    pub(crate) volumes: Vec<VolumePlan>,
+    /// Upper bound of the tasks' grace periods when the executor is shut down.
+    pub(crate) shutdown_grace: Option<Duration>,
 }
 
 /// A process to be run.
@@ -76,11 +98,11 @@ pub(crate) struct Job {
 pub(crate) struct ProcessPlan {
     /// What is run.
     pub(crate) program: Program,
-    /// Added to what the agent's own environment has.
+    /// Its whole environment.
     pub(crate) environment: BTreeMap<String, String>,
     /// Where it runs, and where `stdout` and `stderr` are.
     pub(crate) directory: PathBuf,
-    /// Whom it runs as, where the supervisor may choose.
+    /// The user to run as; none if the name is empty, which fails the launch.
     pub(crate) user: Option<String>,
     /// What it finds below its directory.
     pub(crate) volumes: Vec<VolumePlan>,
@@ -108,6 +130,9 @@ pub(crate) struct VolumePlan {
     pub(crate) is_read_only: bool,
     /// Whether the directory goes to the user of the process.
     pub(crate) changes_owner: bool,
+    /// For a shared volume, the group id through which its tasks reach it.
+    #[serde(default)]
+    pub(crate) group: Option<u32>,
 }
 
 /// A file that is copied into the sandbox.
@@ -264,7 +289,7 @@ impl Claim {
 
     /// The claim on a run; gives the run up when there is none.
     pub(crate) fn settle(run: &Path) -> io::Result<Self> {
-        fs::create_dir_all(run)?;
+        make_run_directory(run)?;
         match fs::read_to_string(run.join(PROOF)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if place(run, VOID)? {
@@ -282,6 +307,11 @@ impl Claim {
         }
         serde_json::from_str(text).map(Self::Supervisor).map_err(io::Error::other)
     }
+}
+
+/// Makes the directory of a run, closed to other users: its socket takes orders.
+pub(crate) fn make_run_directory(run: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(run)
 }
 
 /// Writes the proof under another name, and links it: false when there is one.

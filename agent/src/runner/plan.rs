@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use proto::convert::task::unsupported::{self, RunBy};
 use proto::mesos::v1;
 use proto::mesos::v1::environment::variable;
 use proto::mesos::v1::framework_info::capability::Type as Capability;
@@ -15,7 +17,9 @@ use resources::role::Role;
 use resources::task::{Launch, TaskInfo};
 
 use super::check;
-use super::job::{FilePlan, Job, ProcessPlan, Program, TaskPlan, VolumePlan};
+use super::job::{FilePlan, GroupPlan, Job, ProcessPlan, Program, TASKS, TaskPlan, VolumePlan};
+use super::token::Tokens;
+use super::volume::group_of;
 use crate::core::tasks::event::{Facts, Start};
 use crate::core::tasks::row::{ExecutorKind, Traits};
 use crate::volumes::Volumes;
@@ -42,6 +46,10 @@ pub(crate) struct Site {
     pub(crate) return_time: Duration,
     /// Where volumes are.
     pub(crate) volumes: Volumes,
+    /// Variables that every process starts with.
+    pub(crate) environment: BTreeMap<String, String>,
+    /// Set when custom executors have to authenticate.
+    pub(crate) tokens: Option<Arc<Tokens>>,
 }
 
 /// Directory of the files of a run.
@@ -119,12 +127,17 @@ pub(crate) fn job(site: &Site, start: &Start) -> Result<Job, String> {
         (Some(info), ExecutorKind::Custom) => Some(planner.custom(info)?),
         _ => None,
     };
+    let group = match (&row.info, row.kind) {
+        (Some(info), ExecutorKind::Default) => Some(planner.group(info)?),
+        _ => None,
+    };
     let tasks = tasks.iter().map(|task| planner.task(task, row.kind));
     Ok(Job {
         run: run_directory(&site.work_dir, &row.container),
         latest: runs.join("latest"),
         boot_id: site.boot_id.clone(),
         executor,
+        group,
         tasks: tasks.collect::<Result<_, _>>()?,
         sandbox,
     })
@@ -146,6 +159,7 @@ struct Planner<'a> {
 impl Planner<'_> {
     fn custom(&self, info: &resources::task::ExecutorInfo) -> Result<ProcessPlan, String> {
         let wire: v1::ExecutorInfo = decode(&info.wire)?;
+        unsupported::executor(&wire).map_err(|error| error.to_string())?;
         let command = wire.command.as_ref().ok_or("the executor has no command")?;
         let mut plan = self.process(command, None, self.sandbox)?;
         plan.volumes = self.volumes(&info.resources, wire.container.as_ref(), self.sandbox)?;
@@ -161,16 +175,32 @@ impl Planner<'_> {
             // One that pauses longer between two attempts would come too late.
             add("MESOS_SUBSCRIPTION_BACKOFF_MAX", text_of(self.site.return_time));
         }
+        if let Some(tokens) = &self.site.tokens {
+            let token = tokens.issue(self.framework_id, self.executor_id, self.container);
+            let token = token.ok_or("the agent has no key for executor tokens")?;
+            plan.environment.insert("MESOS_EXECUTOR_AUTHENTICATION_TOKEN".to_owned(), token);
+        }
         Ok(plan)
+    }
+
+    fn group(&self, info: &resources::task::ExecutorInfo) -> Result<GroupPlan, String> {
+        let wire: v1::ExecutorInfo = decode(&info.wire)?;
+        unsupported::executor(&wire).map_err(|error| error.to_string())?;
+        Ok(GroupPlan {
+            user: Some(self.framework.user.clone()).filter(|user| !user.is_empty()),
+            volumes: self.volumes(&info.resources, wire.container.as_ref(), self.sandbox)?,
+            shutdown_grace: wire.shutdown_grace_period.as_ref().map(duration),
+        })
     }
 
     fn task(&self, task: &TaskInfo, kind: ExecutorKind) -> Result<TaskPlan, String> {
         let wire: v1::TaskInfo = decode(&task.wire)?;
+        unsupported::task(&wire, RunBy::Agent).map_err(|error| error.to_string())?;
         let task_id = task.task_id.as_str();
         let command = wire.command.as_ref().ok_or("the task has no command")?;
         let directory = match kind {
             ExecutorKind::Command | ExecutorKind::Custom => self.sandbox.to_owned(),
-            ExecutorKind::Default => self.sandbox.join("tasks").join(task_id),
+            ExecutorKind::Default => self.sandbox.join(TASKS).join(task_id),
         };
         let mut process = self.process(command, Some(task_id), &directory)?;
         process.volumes = self.volumes(&task.resources, wire.container.as_ref(), &directory)?;
@@ -197,7 +227,7 @@ impl Planner<'_> {
         directory: &Path,
     ) -> Result<ProcessPlan, String> {
         let site = self.site;
-        let mut all: BTreeMap<String, String> = BTreeMap::new();
+        let mut all = site.environment.clone();
         let mut set = |name: &str, value: &str| all.insert(name.to_owned(), value.to_owned());
         set("MESOS_FRAMEWORK_ID", self.framework_id);
         set("MESOS_EXECUTOR_ID", self.executor_id);
@@ -233,20 +263,9 @@ impl Planner<'_> {
     ) -> Result<Vec<VolumePlan>, String> {
         let mut plans = Vec::new();
         for resource in resources.iter().filter(|resource| resource.is_persistent_volume()) {
-            let Some(mount) = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref()) else {
-                continue;
-            };
-            plans.push(VolumePlan {
-                source: self.site.volumes.path_of(resource)?,
-                target: below(directory, &mount.container_path)?,
-                is_read_only: mount.mode == VolumeMode::Ro,
-                changes_owner: self.unshared.contains(resource),
-            });
+            plans.extend(volume(self.site, resource, directory, self.unshared.contains(resource))?);
         }
         let Some(container) = container else { return Ok(plans) };
-        if container.r#type() == v1::container_info::Type::Docker {
-            return Err("containers of type DOCKER are not supported".to_owned());
-        }
         for volume in &container.volumes {
             let source = volume.host_path.as_ref().filter(|path| path.starts_with('/'));
             let source = source.ok_or_else(|| {
@@ -257,10 +276,36 @@ impl Planner<'_> {
                 target: below(directory, &volume.container_path)?,
                 is_read_only: volume.mode() == v1::volume::Mode::Ro,
                 changes_owner: false,
+                group: None,
             });
         }
         Ok(plans)
     }
+}
+
+/// The plan of a persistent volume; none if it has no container path.
+pub(super) fn volume(
+    site: &Site,
+    resource: &Resource,
+    directory: &Path,
+    changes_owner: bool,
+) -> Result<Option<VolumePlan>, String> {
+    let Some(mount) = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref()) else {
+        return Ok(None);
+    };
+    let source = site.volumes.path_of(resource)?;
+    Ok(Some(VolumePlan {
+        target: below(directory, &mount.container_path)?,
+        is_read_only: mount.mode == VolumeMode::Ro,
+        changes_owner,
+        group: resource.shared.then(|| group_of(&source)),
+        source,
+    }))
+}
+
+/// Checks a task that a custom executor will run.
+pub(super) fn check_forwarded(task: &TaskInfo) -> Result<(), String> {
+    unsupported::task(&decode(&task.wire)?, RunBy::Executor).map_err(|error| error.to_string())
 }
 
 /// A place of one name below the directory.

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use super::Input;
 use super::process::{Exit, signal_group, start_probe};
-use super::sandbox::User;
+use super::user::User;
 use crate::runner::job::{CheckPlan, Finding, Probe, TaskPlan};
 
 /// Statuses of a page that are well when none are named.
@@ -95,7 +95,7 @@ impl Probes {
         &mut self,
         task: usize,
         plan: &TaskPlan,
-        user: Option<User>,
+        user: &User,
         now: Instant,
         inputs: &Sender<Input>,
     ) {

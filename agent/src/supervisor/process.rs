@@ -1,8 +1,6 @@
-//! Processes: started in groups of their own, waited for, and ended with all that came of them.
-//! Next: `supervisor/tasks.rs`.
+//! Starts processes in groups of their own, waits for them, and kills their descendants.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt};
 use std::path::Path;
@@ -10,15 +8,14 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::Sender;
 use std::thread;
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, WaitOptions};
+use rustix::io::Errno;
+use rustix::process::{Signal, WaitId, WaitIdOptions, WaitOptions};
 
 use super::Input;
-use super::sandbox::User;
+use super::sandbox::open_log;
+use super::user::User;
 use crate::runner::job::{ProcessPlan, Program};
-use crate::runner::process;
-
-/// Variables of the agent's own that are none of its tasks' business.
-const PRIVATE: [&str; 4] = ["HOLDFAST_", "MESOS_", "LIBPROCESS_", "RUST_LOG"];
+use crate::runner::process::{self, Backoff, pid_of};
 
 /// A process that ended.
 #[derive(Debug, Clone, Copy)]
@@ -28,39 +25,33 @@ pub(super) struct Exit {
     pub(super) status: i32,
 }
 
-/// Starts the process of a plan, whose sandbox is prepared.
-pub(super) fn start(
-    plan: &ProcessPlan,
-    user: Option<User>,
-    inputs: &Sender<Input>,
-) -> io::Result<u32> {
-    let open = |name: &str| {
-        File::options().create(true).append(true).open(plan.directory.join(name)).map(Stdio::from)
-    };
-    let mut command = command(&plan.program, &plan.environment, &plan.directory, user);
-    command.stdout(open("stdout")?).stderr(open("stderr")?);
-    watch(command.spawn()?, inputs)
+/// Starts the process of a plan whose sandbox is prepared, and reports its exit to `inputs`.
+pub(super) fn start(plan: &ProcessPlan, user: &User, inputs: &Sender<Input>) -> io::Result<u32> {
+    watch(spawn(plan, user)?, inputs)
 }
 
-/// Starts a command that looks at a task; nothing of it is kept.
+/// Starts the process of a plan whose sandbox is prepared.
+pub(super) fn spawn(plan: &ProcessPlan, user: &User) -> io::Result<Child> {
+    let mut command = command(&plan.program, &plan.environment, &plan.directory);
+    command.stdout(open_log(&plan.directory, "stdout", user)?);
+    command.stderr(open_log(&plan.directory, "stderr", user)?);
+    user.act(|| command.spawn())
+}
+
+/// Starts the command of a check; its output is discarded.
 pub(super) fn start_probe(
     program: &Program,
     environment: &BTreeMap<String, String>,
     directory: &Path,
-    user: Option<User>,
+    user: &User,
     inputs: &Sender<Input>,
 ) -> io::Result<u32> {
-    let mut command = command(program, environment, directory, user);
+    let mut command = command(program, environment, directory);
     command.stdout(Stdio::null()).stderr(Stdio::null());
-    watch(command.spawn()?, inputs)
+    watch(user.act(|| command.spawn())?, inputs)
 }
 
-fn command(
-    program: &Program,
-    environment: &BTreeMap<String, String>,
-    directory: &Path,
-    user: Option<User>,
-) -> Command {
+fn command(program: &Program, environment: &BTreeMap<String, String>, directory: &Path) -> Command {
     let mut command = match program {
         Program::Shell(line) => {
             let mut command = Command::new("/bin/sh");
@@ -75,15 +66,8 @@ fn command(
             command
         }
     };
-    for (name, _) in std::env::vars_os() {
-        if name.to_str().is_none_or(|name| PRIVATE.iter().any(|own| name.starts_with(own))) {
-            command.env_remove(name);
-        }
-    }
-    command.envs(environment).current_dir(directory).stdin(Stdio::null()).process_group(0);
-    if let Some(user) = user {
-        command.uid(user.uid).gid(user.gid);
-    }
+    command.env_clear().envs(environment);
+    command.current_dir(directory).stdin(Stdio::null()).process_group(0);
     command
 }
 
@@ -98,10 +82,6 @@ fn watch(mut child: Child, inputs: &Sender<Input>) -> io::Result<u32> {
     Ok(pid)
 }
 
-fn pid_of(pid: u32) -> Option<Pid> {
-    Pid::from_raw(i32::try_from(pid).ok()?)
-}
-
 /// Sends a signal to a group; one that is gone needs none.
 pub(super) fn signal_group(group: u32, signal: Signal) {
     if let Some(group) = pid_of(group) {
@@ -109,67 +89,44 @@ pub(super) fn signal_group(group: u32, signal: Signal) {
     }
 }
 
-/// Kills what is left of a group whose leader has ended, and waits until it is gone.
-pub(super) fn clear_group(group: u32) {
-    let Some(pid) = pid_of(group) else { return };
-    // At once, and in most cases all: the look at every process is left out.
-    if rustix::process::kill_process_group(pid, Signal::KILL).is_err() {
-        return;
-    }
-    reap_group(group);
-    let members = || {
-        let mut all = process::processes();
-        all.retain(|pid| process::group(*pid) == Some(group));
-        all
-    };
-    process::kill_until_gone(members, || reap_group(group));
-}
-
-/// Kills everything that ever came of this supervisor, and waits until it is gone.
-pub(super) fn clear_all() {
-    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
-    if rustix::process::waitid(WaitId::All, options).is_err() {
-        // No child is left; and whoever lost its parent is a child.
-        return;
-    }
-    process::kill_until_gone(descendants, || reap_orphans(&[]));
-    reap_orphans(&[]);
-}
-
-/// All that have this process among their parents.
-fn descendants() -> Vec<u32> {
+/// Kills all descendants of this process, except the children in `spared` with their own
+/// descendants, and returns when they are gone, however long that takes.
+///
+/// This process is a subreaper, so every descendant hangs below one of its children, and a child
+/// stays in `/proc` until it is reaped here. A process that forks and exits faster than `/proc`
+/// is read therefore still leaves a child to be found.
+pub(super) fn clear_except(spared: &[u32]) {
     let own = std::process::id();
-    let parents: BTreeMap<u32, u32> = process::processes()
-        .into_iter()
-        .filter_map(|pid| Some((pid, process::parent(pid)?)))
-        .collect();
-    let is_ours = |pid: &u32| {
-        let mut at = *pid;
-        for _ in 0..parents.len() {
-            match parents.get(&at) {
-                Some(parent) if *parent == own => return true,
-                Some(parent) => at = *parent,
-                None => return false,
-            }
+    let mut backoff = Backoff::default();
+    while has_children() {
+        let table = process::table();
+        let children = table.iter().filter(|it| it.parent == own && !spared.contains(&it.pid));
+        let children: Vec<u32> = children.map(|it| it.pid).collect();
+        // With nothing to spare the kernel decides: `/proc` may hide setuid processes.
+        if children.is_empty() && !spared.is_empty() {
+            return;
         }
-        false
-    };
-    parents.keys().copied().filter(is_ours).collect()
+        process::with_descendants(&table, children.clone()).into_iter().for_each(process::kill);
+        backoff.wait();
+        children.into_iter().for_each(reap);
+        if spared.is_empty() {
+            while let Ok(Some(_)) = rustix::process::wait(WaitOptions::NOHANG) {}
+        }
+    }
 }
 
-/// Takes the remains of processes that lost their parent; `kept` are waited for elsewhere.
+fn has_children() -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+    !matches!(rustix::process::waitid(WaitId::All, options), Err(Errno::CHILD))
+}
+
+/// Reaps adopted processes that have ended; `kept` are waited for elsewhere.
 pub(super) fn reap_orphans(kept: &[u32]) {
     let own = std::process::id();
-    for pid in process::processes() {
-        if process::parent(pid) == Some(own) && !kept.contains(&pid) {
-            reap(pid);
+    for it in process::table() {
+        if it.parent == own && !kept.contains(&it.pid) {
+            reap(it.pid);
         }
-    }
-}
-
-fn reap_group(group: u32) {
-    if let Some(group) = pid_of(group) {
-        while let Ok(Some(_)) = rustix::process::waitpgid(group, WaitOptions::NOHANG) {}
     }
 }
 

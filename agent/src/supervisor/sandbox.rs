@@ -1,37 +1,34 @@
-//! What is done before a process starts: its directory, its volumes, its files, its owner. Next:
-//! `supervisor/process.rs`.
+//! Prepares the sandbox of a process: its directory, owner, fetched files and volumes.
 //!
 //! A volume is a link to its directory. One that may only be read is mounted read-only over
 //! itself first, in a mount namespace of this supervisor, where the system allows that: the link
 //! then leads to the mount for the processes here, and to the directory for all others.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use rustix::fs::{Gid, Uid};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, mount_bind, mount_change, mount_remount};
 use rustix::thread::UnshareFlags;
 
-use crate::runner::job::{FilePlan, Job, ProcessPlan, VolumePlan};
+use super::fetch::fetch;
+use super::user::User;
+use crate::runner::job::{Job, ProcessPlan, TASKS, VolumePlan};
+use crate::runner::volume::{self, Owner, PRIVATE, set_access};
 
-/// A user that processes run as.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct User {
-    pub(super) uid: u32,
-    pub(super) gid: u32,
-}
+/// Others may pass through the directory, but not list it.
+const SEARCH_ONLY: u32 = 0o711;
 
 /// Gives this process a mount namespace of its own if it may need one and can have it.
 pub(super) fn separate(job: &Job) -> bool {
     let processes = job.executor.iter().chain(job.tasks.iter().map(|task| &task.process));
     let is_needed = processes.flat_map(|process| &process.volumes).any(|v| v.is_read_only);
-    // More groups of tasks may come to an executor that runs them itself.
-    let may_grow = job.executor.is_none() && job.tasks.iter().any(is_of_group);
-    if !(is_needed || may_grow) || !rustix::process::geteuid().is_root() {
+    // More groups of tasks may come to a DEFAULT executor.
+    if !(is_needed || job.group.is_some()) || !rustix::process::geteuid().is_root() {
         return false;
     }
     #[expect(deprecated, reason = "it is unsafe for file descriptors only, which stay shared")]
@@ -39,11 +36,6 @@ pub(super) fn separate(job: &Job) -> bool {
     // What the machine mounts later is seen here; what is mounted here is seen nowhere else.
     let flags = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
     separated.and_then(|()| mount_change("/", flags)).is_ok()
-}
-
-/// Tasks of groups have directories of their own.
-fn is_of_group(task: &crate::runner::job::TaskPlan) -> bool {
-    task.process.environment.get("MESOS_EXECUTOR_ID") != Some(&task.task_id)
 }
 
 /// What this supervisor may do for its processes.
@@ -54,74 +46,91 @@ pub(super) struct Workshop {
     read_only: BTreeSet<PathBuf>,
     /// Volumes that somebody here writes to.
     written: BTreeSet<PathBuf>,
+    /// Directories of ended tasks that were renamed because their id came again.
+    set_aside: usize,
 }
 
 impl Workshop {
     pub(super) fn new(may_mount: bool) -> Self {
-        Self { may_mount, read_only: BTreeSet::new(), written: BTreeSet::new() }
+        Self { may_mount, read_only: BTreeSet::new(), written: BTreeSet::new(), set_aside: 0 }
     }
 
-    /// Makes the executor's own directory, and the link that shows the newest one.
-    pub(super) fn make_sandbox(sandbox: &Path, latest: &Path) -> io::Result<()> {
-        fs::create_dir_all(sandbox)?;
-        let draft = latest.with_extension("new");
-        match fs::remove_file(&draft) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
+    /// Makes the executor's sandbox. The error is for the framework.
+    pub(super) fn make_sandbox(&mut self, job: &Job) -> Result<(), String> {
+        let sandbox = &job.sandbox;
+        make_with_link(sandbox, &job.latest).map_err(failure("make the sandbox", sandbox))?;
+        let Some(group) = &job.group else { return Ok(()) };
+        // Tasks of different users pass through these two, and must not be able to change them:
+        // the supervisor creates the directories of later tasks there.
+        let tasks = sandbox.join(TASKS);
+        fs::create_dir(&tasks).map_err(failure("make", &tasks))?;
+        for directory in [sandbox, &tasks] {
+            set_access(directory, Owner::agent(), SEARCH_ONLY)
+                .map_err(failure("open", directory))?;
         }
-        symlink(sandbox, &draft)?;
-        fs::rename(&draft, latest)
+        if group.volumes.is_empty() {
+            return Ok(());
+        }
+        let user = User::resolve(group.user.as_deref())?;
+        for plan in &group.volumes {
+            volume::hand_over(plan, user.owner())?;
+            self.link(plan, sandbox, &User::Agent)?;
+        }
+        Ok(())
     }
 
-    /// Makes everything that a process finds. The error is for the framework.
-    pub(super) fn prepare(&mut self, plan: &ProcessPlan) -> Result<Option<User>, String> {
-        let say = |act: &str, path: &Path| {
-            let text = format!("cannot {act} {}", path.display());
-            move |error: io::Error| format!("{text}: {error}")
-        };
+    /// Makes the directory of a task of a group. That of an earlier task with the same id is
+    /// renamed, because its content is under that task's control.
+    pub(super) fn make_task_directory(
+        &mut self,
+        sandbox: &Path,
+        directory: &Path,
+    ) -> Result<(), String> {
+        if directory.exists() {
+            self.set_aside += 1;
+            let aside = sandbox.join(format!("ended-task-{}", self.set_aside));
+            fs::rename(directory, aside).map_err(failure("rename", directory))?;
+        }
+        DirBuilder::new().mode(PRIVATE).create(directory).map_err(failure("make", directory))
+    }
+
+    /// Fills the new directory of a process. The error is for the framework.
+    pub(super) fn prepare(&mut self, plan: &ProcessPlan) -> Result<User, String> {
         let directory = &plan.directory;
-        fs::create_dir_all(directory).map_err(say("make", directory))?;
+        let mut user = User::resolve(plan.user.as_deref())?;
+        user.join(plan.volumes.iter().filter_map(|volume| volume.group));
+        let owner = user.owner();
+        let close = || {
+            set_access(directory, owner, PRIVATE).map_err(failure("change the owner of", directory))
+        };
+        close()?;
         for name in ["stdout", "stderr"] {
-            let path = directory.join(name);
-            File::options().create(true).append(true).open(&path).map_err(say("make", &path))?;
+            open_log(directory, name, &user).map_err(|error| error.to_string())?;
         }
-        let user = plan.user.as_deref().and_then(switch_to);
-        for volume in &plan.volumes {
-            self.place(volume, user, directory)?;
+        // The same volume may be mounted read-only already, for another task.
+        for plan in plan.volumes.iter().filter(|plan| !self.read_only.contains(&plan.source)) {
+            volume::hand_over(plan, owner)?;
         }
-        for file in &plan.files {
-            fetch(file, directory)?;
-        }
-        if let Some(user) = user {
-            chown_all(directory, user).map_err(say("change the owner of", directory))?;
+        let fetched = plan.files.iter().try_for_each(|file| fetch(file, directory, &user));
+        // An archive's entry for "." changes the mode of the directory.
+        close()?;
+        fetched?;
+        // Last, so that no archive can replace a link or write through it.
+        for plan in &plan.volumes {
+            self.link(plan, directory, &user)?;
         }
         Ok(user)
     }
 
-    fn place(
-        &mut self,
-        plan: &VolumePlan,
-        user: Option<User>,
-        directory: &Path,
-    ) -> Result<(), String> {
-        let VolumePlan { source, target, is_read_only, changes_owner } = plan;
-        let say = |act: &str, error: io::Error| {
-            format!("volume {}: cannot {act}: {error}", source.display())
-        };
-        fs::metadata(source).map_err(|error| say("find it", error))?;
-        if let Some(user) = user.filter(|_| *changes_owner) {
-            chown(source, user).map_err(|error| say("change its owner", error))?;
-        }
-        symlink(source, target).map_err(|error| say("link it", error))?;
-        if !is_read_only {
-            self.written.insert(source.clone());
-            return Ok(());
-        }
-        if !self.make_read_only(source) {
-            let name = target.file_name().unwrap_or_default().display().to_string();
+    fn link(&mut self, plan: &VolumePlan, directory: &Path, user: &User) -> Result<(), String> {
+        volume::link(plan)?;
+        if !plan.is_read_only {
+            self.written.insert(plan.source.clone());
+        } else if !self.make_read_only(&plan.source) {
+            let name = plan.target.file_name().unwrap_or_default().display().to_string();
             // The task runs all the same: only where the system can is this kept.
             let note = format!("holdfast: nothing keeps this task from writing to {name}\n");
-            let stderr = File::options().append(true).open(directory.join("stderr"));
+            let stderr = open_log(directory, "stderr", user);
             let _told = stderr.and_then(|mut file| file.write_all(note.as_bytes()));
         }
         Ok(())
@@ -143,71 +152,39 @@ impl Workshop {
     }
 }
 
-/// The user of this name, when this process may become another one and there is such a user.
-fn switch_to(name: &str) -> Option<User> {
-    if !rustix::process::geteuid().is_root() {
-        return None;
+/// Makes a sandbox, and the link that shows the newest one.
+fn make_with_link(sandbox: &Path, latest: &Path) -> io::Result<()> {
+    fs::create_dir_all(sandbox.parent().unwrap_or(sandbox))?;
+    DirBuilder::new().mode(PRIVATE).create(sandbox)?;
+    let draft = latest.with_extension("new");
+    match fs::remove_file(&draft) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        Ok(()) | Err(_) => {}
     }
-    let users = fs::read_to_string("/etc/passwd").ok()?;
-    let user = users.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let is_it = fields.next()? == name;
-        let (uid, gid) = (fields.nth(1)?.parse().ok()?, fields.next()?.parse().ok()?);
-        is_it.then_some(User { uid, gid })
-    })?;
-    (user.uid != 0).then_some(user)
+    symlink(sandbox, &draft)?;
+    fs::rename(&draft, latest)
 }
 
-fn chown(path: &Path, user: User) -> io::Result<()> {
-    let found = fs::metadata(path)?;
-    if (found.uid(), found.gid()) == (user.uid, user.gid) {
-        return Ok(());
-    }
-    let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
-    Ok(rustix::fs::chown(path, Some(uid), Some(gid))?)
-}
-
-/// The directory and what was just made in it. Links are not followed.
-fn chown_all(directory: &Path, user: User) -> io::Result<()> {
-    chown(directory, user)?;
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let kind = entry.file_type()?;
-        if kind.is_dir() {
-            chown_all(&entry.path(), user)?;
-        } else if kind.is_file() {
-            chown(&entry.path(), user)?;
+/// Opens `stdout` or `stderr` for appending, as the user. A fetched archive may have put anything
+/// there, so a link is not followed and a pipe is not waited for.
+pub(super) fn open_log(directory: &Path, name: &str, user: &User) -> io::Result<File> {
+    let path = directory.join(name);
+    let opened = user.act(|| {
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC;
+        let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK;
+        let file = match rustix::fs::open(&path, flags, Mode::from_raw_mode(0o644)) {
+            Err(Errno::LOOP) => return Err(io::Error::other("it is a symbolic link")),
+            opened => File::from(opened?),
+        };
+        if !file.metadata()?.is_file() {
+            return Err(io::Error::other("it is not a regular file"));
         }
-    }
-    Ok(())
+        rustix::fs::fcntl_setfl(&file, OFlags::APPEND)?;
+        Ok(file)
+    });
+    opened.map_err(|error| io::Error::other(failure("open", &path)(error)))
 }
 
-/// Copies a file into the sandbox, and takes it apart if it is an archive.
-fn fetch(plan: &FilePlan, directory: &Path) -> Result<(), String> {
-    let target = directory.join(&plan.name);
-    let say =
-        |error: &dyn std::fmt::Display| format!("cannot fetch {}: {error}", plan.source.display());
-    fs::copy(&plan.source, &target).map_err(|error| say(&error))?;
-    if plan.is_executable {
-        let mode = fs::Permissions::from_mode(0o755);
-        fs::set_permissions(&target, mode).map_err(|error| say(&error))?;
-    }
-    let ends = |ending: &str| plan.name.ends_with(ending);
-    let archive = [".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz"];
-    let mut command = if plan.is_extracted && archive.iter().any(|ending| ends(ending)) {
-        let mut tar = Command::new("tar");
-        tar.arg("-C").arg(directory).arg("-xf").arg(&target);
-        tar
-    } else if plan.is_extracted && ends(".zip") {
-        let mut unzip = Command::new("unzip");
-        unzip.arg("-o").arg("-q").arg(&target).arg("-d").arg(directory);
-        unzip
-    } else {
-        return Ok(());
-    };
-    let output = command.output().map_err(|error| say(&error))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(say(&String::from_utf8_lossy(&output.stderr).trim()))
+fn failure(act: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
+    move |error| format!("cannot {act} {}: {error}", path.display())
 }

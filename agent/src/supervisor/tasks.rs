@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use resources::task::{StatusReason, TaskState};
 use rustix::process::Signal;
 
-use super::Input;
 use super::probe::{Probes, Verdict};
-use super::process::{Exit, clear_all, clear_group, signal_group, start};
-use super::sandbox::{User, Workshop};
+use super::process::{Exit, clear_except, signal_group, start};
+use super::sandbox::Workshop;
 use super::text::text_of;
+use super::user::User;
 use super::voice::Voice;
+use super::{Input, keeper};
 use crate::runner::job::{Finding, Job, JobOrder, ProcessPlan, Said, TaskPlan};
 
 /// From the order to end a custom executor until it is killed.
@@ -25,7 +26,10 @@ pub(super) struct Troop {
     inputs: Sender<Input>,
     workshop: Workshop,
     sandbox: PathBuf,
-    latest: PathBuf,
+    /// Whether this is a DEFAULT executor, whose tasks have directories and keepers of their own.
+    runs_groups: bool,
+    /// Upper bound of the tasks' grace periods when the executor is shut down.
+    shutdown_grace: Option<Duration>,
     tasks: Vec<Task>,
     groups: usize,
     executor: Option<Executor>,
@@ -44,7 +48,9 @@ struct Task {
 
 struct Running {
     pid: u32,
-    user: Option<User>,
+    /// The process between the supervisor and this one, for a task of a group.
+    keeper: Option<u32>,
+    user: User,
     /// When it has run for too long.
     late_at: Option<Instant>,
     /// When it is killed.
@@ -73,7 +79,8 @@ impl Troop {
             inputs,
             workshop: Workshop::new(may_mount),
             sandbox: job.sandbox.clone(),
-            latest: job.latest.clone(),
+            runs_groups: job.group.is_some(),
+            shutdown_grace: job.group.as_ref().and_then(|group| group.shutdown_grace),
             tasks: Vec::new(),
             groups: 0,
             executor: None,
@@ -104,25 +111,38 @@ impl Troop {
     }
 
     /// Starts what the job says; its tasks are accepted.
-    pub(super) fn begin(&mut self, job: Job) -> Vec<Said> {
-        if let Err(error) = Workshop::make_sandbox(&self.sandbox, &self.latest) {
-            let text = format!("cannot make the sandbox {}: {error}", self.sandbox.display());
-            self.end = Some(Said::Failed(text));
+    pub(super) fn begin(&mut self, job: &Job) -> Vec<Said> {
+        if let Err(reason) = self.workshop.make_sandbox(job) {
+            self.end = Some(Said::Failed(reason));
             return Vec::new();
         }
-        if let Some(plan) = job.executor {
-            match self.start(&plan) {
-                Ok((pid, _)) => self.executor = Some(Executor { pid, kill_at: None }),
+        if let Some(plan) = &job.executor {
+            match self.start(plan) {
+                Ok(Running { pid, .. }) => self.executor = Some(Executor { pid, kill_at: None }),
                 Err(reason) => self.end = Some(Said::Failed(reason)),
             }
         }
         self.start_group(0)
     }
 
-    fn start(&mut self, plan: &ProcessPlan) -> Result<(u32, Option<User>), String> {
+    /// Starts a process. After an error nothing of it is left running.
+    fn start(&mut self, plan: &ProcessPlan) -> Result<Running, String> {
+        self.try_start(plan).inspect_err(|_| clear_except(&self.pids()))
+    }
+
+    fn try_start(&mut self, plan: &ProcessPlan) -> Result<Running, String> {
+        if self.runs_groups {
+            self.workshop.make_task_directory(&self.sandbox, &plan.directory)?;
+        }
         let user = self.workshop.prepare(plan)?;
-        let started = start(plan, user, &self.inputs);
-        started.map(|pid| (pid, user)).map_err(|error| format!("cannot start the command: {error}"))
+        let started = if self.runs_groups {
+            keeper::start(plan, &user, &self.inputs).map(|(pid, keeper)| (pid, Some(keeper)))
+        } else {
+            start(plan, &user, &self.inputs).map(|pid| (pid, None))
+        };
+        let (pid, keeper) =
+            started.map_err(|error| format!("cannot start the command: {error}"))?;
+        Ok(Running { pid, keeper, user, late_at: None, kill_at: None, cause: None })
     }
 
     fn start_group(&mut self, group: usize) -> Vec<Said> {
@@ -140,11 +160,11 @@ impl Troop {
             }
             let plan = self.tasks[index].plan.process.clone();
             match self.start(&plan) {
-                Ok((pid, user)) => {
+                Ok(running) => {
                     let task = &mut self.tasks[index];
                     let now = Instant::now();
                     let late_at = task.plan.time_max.and_then(|max| now.checked_add(max));
-                    task.process = Some(Running { pid, user, late_at, kill_at: None, cause: None });
+                    task.process = Some(Running { late_at, ..running });
                     task.probes.start(now);
                     words.push(task.status(TaskState::Running, None, None));
                 }
@@ -162,19 +182,14 @@ impl Troop {
         words
     }
 
+    /// Carries out an order. The tasks of an `Add` are accepted already.
     pub(super) fn obey(&mut self, order: JobOrder) -> Vec<Said> {
         match order {
-            JobOrder::Begin(_) => Vec::new(),
-            JobOrder::Add(plans) => {
-                if self.end.is_some() {
-                    return Vec::new();
-                }
-                let mut words = self.accept(&plans);
-                words.extend(self.start_group(self.groups - 1));
-                words
-            }
+            JobOrder::Begin(_) | JobOrder::Keep => Vec::new(),
+            JobOrder::Add(_) => self.start_group(self.groups.saturating_sub(1)),
             JobOrder::Kill { task_id, grace } => {
-                let position = self.tasks.iter().position(|task| task.plan.task_id == task_id);
+                // An ended task may have had the same id.
+                let position = self.tasks.iter().rposition(|task| task.plan.task_id == task_id);
                 let Some(index) = position else { return Vec::new() };
                 self.stop(index, grace, Cause::Asked)
             }
@@ -184,10 +199,15 @@ impl Troop {
                     signal_group(*pid, Signal::TERM);
                 }
                 let all = 0..self.tasks.len();
-                all.flat_map(|index| self.stop(index, None, Cause::Asked)).collect()
+                all.flat_map(|index| {
+                    let own = self.tasks[index].plan.kill_grace;
+                    self.stop(index, self.shutdown_grace.map(|max| max.min(own)), Cause::Asked)
+                })
+                .collect()
             }
             JobOrder::Destroy => {
-                clear_all();
+                self.pids().into_iter().for_each(|pid| signal_group(pid, Signal::KILL));
+                clear_except(&[]);
                 self.end = Some(Said::Ended(Signal::KILL.as_raw()));
                 Vec::new()
             }
@@ -230,7 +250,8 @@ impl Troop {
 
     pub(super) fn exited(&mut self, exit: &Exit) -> Vec<Said> {
         if self.executor.as_ref().is_some_and(|executor| executor.pid == exit.pid) {
-            clear_all();
+            signal_group(exit.pid, Signal::KILL);
+            clear_except(&[]);
             self.end = Some(Said::Ended(exit.status));
             return Vec::new();
         }
@@ -241,7 +262,7 @@ impl Troop {
             });
             return found.map_or_else(Vec::new, |(i, check, found)| self.checked(i, check, found));
         };
-        clear_group(exit.pid);
+        signal_group(exit.pid, Signal::KILL);
         let mut words = Vec::new();
         let task = &mut self.tasks[index];
         let cause = task.process.take().and_then(|running| running.cause);
@@ -255,11 +276,9 @@ impl Troop {
             }
             Some(Cause::Asked | Cause::Group | Cause::Unhealthy) => (TaskState::Killed, None),
         };
-        let is_alone = self.tasks.iter().all(|task| task.has_ended);
-        if is_alone {
-            // Also what left the group: the volumes are free when the end is told.
-            clear_all();
-        }
+        // The volumes and ports of a task are free once its end is reported, so everything that
+        // belongs to no running task goes first: its daemons, its checks and what they left.
+        clear_except(&self.pids());
         let task = &self.tasks[index];
         words.push(task.status(state, reason, Some(text_of(exit.status))));
         if state != TaskState::Finished {
@@ -321,8 +340,7 @@ impl Troop {
                 signal_group(running.pid, Signal::KILL);
             }
             let is_late = is_due(running.late_at) && running.cause.is_none();
-            let user = running.user;
-            task.probes.look(index, &task.plan, user, now, &self.inputs);
+            task.probes.look(index, &task.plan, &running.user, now, &self.inputs);
             if is_late {
                 words.extend(self.stop(index, None, Cause::TooLong));
             }
@@ -341,10 +359,12 @@ impl Troop {
         tasks.chain(executor).min()
     }
 
-    /// Processes that are waited for by their own threads.
+    /// The executor, and the running tasks with their keepers and checks. Each is waited for by
+    /// a thread or a keeper of its own.
     pub(super) fn pids(&self) -> Vec<u32> {
-        let tasks = self.tasks.iter().flat_map(|task| {
-            task.process.iter().map(|running| running.pid).chain(task.probes.pids())
+        let tasks = self.tasks.iter().filter_map(|task| Some((task, task.process.as_ref()?)));
+        let tasks = tasks.flat_map(|(task, running)| {
+            [running.pid].into_iter().chain(running.keeper).chain(task.probes.pids())
         });
         self.executor.iter().map(|executor| executor.pid).chain(tasks).collect()
     }

@@ -3,14 +3,19 @@
 
 use std::fs::File;
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use rustix::fs::FallocateFlags;
 
 use crate::runner::job::{Record, Said, WORDS, framed};
 
 /// From a failed write to the next attempt.
 const RETRY: Duration = Duration::from_secs(1);
+/// Space reserved for records, so that the end of a task that filled the disk can be reported.
+const RESERVED_BYTES: u64 = 16 << 10;
 
 /// Where a supervisor speaks.
 pub(super) struct Voice {
@@ -26,7 +31,8 @@ pub(super) struct Voice {
 
 impl Voice {
     pub(super) fn open(run: &Path) -> io::Result<Self> {
-        let file = File::options().create_new(true).append(true).open(run.join(WORDS))?;
+        let file =
+            File::options().create_new(true).append(true).mode(0o600).open(run.join(WORDS))?;
         let (pending, listeners) = (Vec::new(), Vec::new());
         Ok(Self { file, length: 0, number: 0, pending, retry_at: None, listeners })
     }
@@ -84,13 +90,22 @@ impl Voice {
         let synced = written.and_then(|()| if is_final { self.file.sync_data() } else { Ok(()) });
         if synced.is_err() {
             // Half a record would hide those behind it. If this fails too, the next attempt
-            // may do.
-            let _cut = self.file.set_len(self.length);
+            // may do. Truncating also frees the reserved space, so it is done only if needed.
+            if !self.file.metadata().is_ok_and(|found| found.len() == self.length) {
+                let _cut = self.file.set_len(self.length);
+            }
             self.retry_at = Some(Instant::now() + RETRY);
             return;
         }
         self.length += self.pending.len() as u64;
         self.pending.clear();
+        // Best effort: the disk may be full already, and not every file system can reserve.
+        let _reserved = rustix::fs::fallocate(
+            &self.file,
+            FallocateFlags::KEEP_SIZE,
+            self.length,
+            RESERVED_BYTES,
+        );
         self.retry_at = None;
         // One that is gone is forgotten; one that has bytes unread looks anyway.
         self.listeners.retain(|mut listener| match listener.write(&[0]) {

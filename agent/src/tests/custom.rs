@@ -228,3 +228,27 @@ async fn an_executor_that_never_speaks_is_ended() {
     pilot.until(|pilot| pilot.exits.len() == 2).await;
     pilot.stop().await;
 }
+
+#[tokio::test]
+async fn the_volume_of_a_task_is_placed_before_its_executor_gets_it() {
+    let mut rig = Rig::new(Kind::Root);
+    let mut pilot = Pilot::start(&rig, &GRACE).await;
+    let first = task("t1").with(rig.volume("v1", 64));
+    let mut orders = vec![rig.reserve(128), rig.create(&[("v1", 64), ("v2", 64)])];
+    orders.push(launch(3, &[first], Some((executor("e"), true)), true));
+    pilot.say(MasterMessage::Orders(orders)).await;
+    wait_for_executor(&rig, "e").await;
+    let mut events = Api(&pilot).subscribe("e", &[]).await;
+    events.next("SUBSCRIBED").await;
+    events.next("LAUNCH").await;
+    let link = sandbox(&rig, "e").join("data");
+    assert_eq!(fs::read_link(&link).unwrap(), rig.directory("v1"));
+
+    let second = task("t2").with(rig.volume("v2", 64));
+    let order = launch(4, &[second], Some((executor("e"), false)), true);
+    pilot.say(MasterMessage::Orders(vec![order])).await;
+    assert_eq!(pilot.end_of("t2").await, TaskState::Failed);
+    assert!(pilot.message_of("t2").contains("'data' exists"), "{}", pilot.message_of("t2"));
+    assert_eq!(fs::read_link(&link).unwrap(), rig.directory("v1"));
+    pilot.stop().await;
+}

@@ -140,6 +140,12 @@ impl Pilot {
         self.until(|pilot| pilot.states(task).contains(&state)).await;
     }
 
+    /// Waits for the end of a task.
+    pub(crate) async fn end_of(&mut self, task: &str) -> TaskState {
+        self.until(|pilot| pilot.states(task).iter().any(|state| state.is_terminal())).await;
+        *self.states(task).last().unwrap()
+    }
+
     /// What the last status of a task says.
     pub(crate) fn message_of(&self, task: &str) -> String {
         let its = self.statuses.iter().rev();
@@ -170,6 +176,14 @@ pub(crate) async fn wait_for(path: &Path) {
     }
 }
 
+pub(crate) fn default_executor(id: &str) -> v1::ExecutorInfo {
+    v1::ExecutorInfo {
+        executor_id: v1::ExecutorId { value: id.to_owned() },
+        r#type: Some(v1::executor_info::Type::Default.into()),
+        ..Default::default()
+    }
+}
+
 /// What a test launches.
 pub(crate) struct Task {
     pub(crate) info: v1::TaskInfo,
@@ -197,6 +211,9 @@ impl Task {
         change(&mut self.info);
         self
     }
+    pub(crate) fn by(self, user: &str) -> Self {
+        self.change(|info| info.command.as_mut().unwrap().user = Some(user.to_owned()))
+    }
     fn info(&self) -> TaskInfo {
         TaskInfo {
             task_id: TaskId::parse(self.info.task_id.value.as_str()).unwrap(),
@@ -220,6 +237,7 @@ pub(crate) fn launch(
 ) -> Order {
     let framework = v1::FrameworkInfo {
         name: "tests".to_owned(),
+        user: "root".to_owned(),
         checkpoint: Some(checkpoint),
         ..v1::FrameworkInfo::default()
     };

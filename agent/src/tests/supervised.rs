@@ -9,7 +9,7 @@ use resources::message::MasterMessage;
 use resources::resource::{Resource, VolumeMode};
 use resources::task::{StatusReason, TaskState};
 
-use super::pilot::{Pilot, Task, executor_name, launch, sandbox, wait_for};
+use super::pilot::{Pilot, Task, default_executor, executor_name, launch, sandbox, wait_for};
 use super::rig::{self, Kind, Rig};
 use crate::driver::{Driver, State};
 use crate::progress::Progress;
@@ -83,7 +83,7 @@ async fn volumes_are_at_their_place() {
     let out = fs::read_to_string(sandbox(&rig, "t2").join("stdout")).unwrap();
     assert_eq!(out, "here\n");
     if pilot.states("t2").last() == Some(&TaskState::Failed) {
-        eprintln!("skipped: this process may not mount");
+        test_support::skip("needs the right to mount");
         let text = fs::read_to_string(sandbox(&rig, "t2").join("stderr")).unwrap();
         assert!(text.contains("nothing keeps this task from writing to data"), "{text}");
     } else {
@@ -202,13 +202,8 @@ async fn a_killed_supervisor_takes_its_task_along() {
     assert_eq!(pilot.statuses.last().unwrap().status.reason, {
         Some(StatusReason::CommandExecutorFailed)
     });
-    let is_alive = || crate::runner::process::session(task) == Some(supervisor);
-    assert!(!is_alive() || is_zombie(task));
+    assert!(!crate::runner::process::is_alive(task));
     pilot.stop().await;
-}
-
-fn is_zombie(pid: u32) -> bool {
-    fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| stat.contains(") Z "))
 }
 
 /// A framework that does not checkpoint does not keep its tasks over a restart of the agent.
@@ -224,14 +219,6 @@ async fn tasks_of_frameworks_without_checkpoint_end_with_the_agent() {
     pilot.until_state("t1", TaskState::Lost).await;
     assert_eq!(pilot.statuses.last().unwrap().status.reason, Some(StatusReason::AgentRestarted));
     pilot.stop().await;
-}
-
-fn default_executor(id: &str) -> v1::ExecutorInfo {
-    v1::ExecutorInfo {
-        executor_id: v1::ExecutorId { value: id.to_owned() },
-        r#type: Some(v1::executor_info::Type::Default.into()),
-        ..Default::default()
-    }
 }
 
 #[tokio::test]

@@ -10,16 +10,16 @@ use super::*;
 use crate::tests::pilot::{Pilot, Task, launch, sandbox, wait_for};
 use crate::tests::rig::{Kind, Rig};
 
-/// `ops` looks after the agent, `eve` sees what she runs there, and nobody else sees anything.
+/// `ops` looks after the agent, `eve` sees what runs as `nobody`, and others see nothing.
 const ACLS: &str = r#"{"permissive": false,
     "access_mesos_logs": [{"principals": {"values": ["ops"]}, "logs": {"type": "ANY"}}],
     "get_endpoints": [{"principals": {"values": ["ops"]}, "paths": {"type": "ANY"}}],
     "set_log_level": [{"principals": {"values": ["ops"]}, "level": {"type": "ANY"}}],
     "view_flags": [{"principals": {"values": ["ops"]}, "flags": {"type": "ANY"}}],
-    "access_sandboxes": [{"principals": {"values": ["eve"]}, "users": {"values": ["eve"]}}],
+    "access_sandboxes": [{"principals": {"values": ["eve"]}, "users": {"values": ["nobody"]}}],
     "view_frameworks": [{"principals": {"values": ["eve"]}, "users": {"type": "ANY"}}],
-    "view_executors": [{"principals": {"values": ["eve"]}, "users": {"values": ["eve"]}}],
-    "view_tasks": [{"principals": {"values": ["eve"]}, "users": {"values": ["eve"]}}]}"#;
+    "view_executors": [{"principals": {"values": ["eve"]}, "users": {"values": ["nobody"]}}],
+    "view_tasks": [{"principals": {"values": ["eve"]}, "users": {"values": ["nobody"]}}]}"#;
 
 const CREDENTIALS: &str = r#"{"credentials": [{"principal": "ops", "secret": "s"},
     {"principal": "eve", "secret": "s"}]}"#;
@@ -61,7 +61,7 @@ async fn everybody_sees_what_is_theirs() {
     let mut rig = Rig::new(Kind::Root);
     let mut pilot = Pilot::start(&rig, &[]).await;
     let task = Task::shell("t1", "echo secret; echo kept > data/file; while sleep 1; do :; done");
-    let task = task.change(|info| info.command.as_mut().unwrap().user = Some("eve".to_owned()));
+    let task = task.by("nobody");
     let task = task.with(rig.volume("v1", 64));
     let orders = vec![rig.reserve(64), rig.create(&[("v1", 64)]), launch(3, &[task], None, true)];
     pilot.say(MasterMessage::Orders(orders)).await;

@@ -1,0 +1,73 @@
+//! The environment that every task starts with: a few variables of the agent's own, and those of
+//! `--executor-environment-variables`.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use super::{ConfigError, wrong};
+
+const FLAG: &str = "executor-environment-variables";
+/// Mesos' search path, for an agent that has none.
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// Combines the flag with the search path, locale and time zone among the agent's variables.
+pub(super) fn of_tasks(
+    flag: Option<&str>,
+    own: impl Iterator<Item = (OsString, OsString)>,
+) -> Result<BTreeMap<String, String>, ConfigError> {
+    let own = own.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let mut all = BTreeMap::from([("PATH".to_owned(), DEFAULT_PATH.to_owned())]);
+    all.extend(own.filter(|(name, _)| {
+        matches!(name.as_str(), "PATH" | "LANG" | "LANGUAGE" | "TZ") || name.starts_with("LC_")
+    }));
+    if let Some(flag) = flag.filter(|flag| !flag.is_empty()) {
+        all.extend(parse(flag)?);
+    }
+    Ok(all)
+}
+
+/// The flag as `/flags` shows it: inline values may be secrets.
+pub(super) fn shown(flag: &str) -> String {
+    if flag.trim_start().starts_with('{') { "(inline JSON)".to_owned() } else { flag.to_owned() }
+}
+
+/// Errors never quote a value.
+fn parse(flag: &str) -> Result<BTreeMap<String, String>, ConfigError> {
+    let fail = |why: String| {
+        let expected = r#"a JSON object of strings such as {"NAME":"value"}, or a file of it"#;
+        wrong(FLAG, format!("{}: {why}", shown(flag)), expected)
+    };
+    let text = edge::given::content(flag).map_err(|error| fail(error.to_string()))?;
+    let variables: BTreeMap<String, String> = serde_json::from_str(&text)
+        .map_err(|error| fail(format!("line {} column {}", error.line(), error.column())))?;
+    for (name, value) in &variables {
+        if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
+            return Err(fail(format!("variable {name:?} cannot be set")));
+        }
+    }
+    Ok(variables)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_path_locale_and_time_zone_are_inherited() {
+        let own = ["HOME", "AWS_SECRET_ACCESS_KEY", "LANG", "LC_TIME", "TZ", "MESOS_X"];
+        let own = own.map(|name| (name.into(), "own".into()));
+        let all = of_tasks(Some(r#"{"TZ":"UTC","A":"b"}"#), own.into_iter()).unwrap();
+        let all: Vec<String> = all.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let path = format!("PATH={DEFAULT_PATH}");
+        assert_eq!(all, ["A=b", "LANG=own", "LC_TIME=own", &path, "TZ=UTC"]);
+    }
+
+    #[test]
+    fn a_wrong_flag_is_refused_without_its_values() {
+        for flag in [r#"{"A":31337}"#, r#"{"A=B":"31337"}"#, r#"{"A":"31337"#, "/nowhere"] {
+            let error = parse(flag).unwrap_err();
+            assert_eq!(error.flag, FLAG);
+            assert!(!error.to_string().contains("31337"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Who a task runs as, what it inherits, and who can reach its files and volumes.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use proto::mesos::v1;
+use resources::message::MasterMessage;
+use resources::operation::Operation;
+use resources::resource::Resource;
+use resources::task::TaskState;
+
+use super::pilot::{Pilot, Task, default_executor, launch, sandbox, wait_for};
+use super::rig::{Kind, Rig};
+
+fn is_root() -> bool {
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        test_support::skip("needs root to run tasks as other users");
+    }
+    is_root
+}
+
+fn uid(user: &str) -> u32 {
+    uzers::get_user_by_name(user).unwrap().uid()
+}
+
+/// Owner and permission bits.
+fn access(path: &Path) -> (u32, u32) {
+    let found = fs::metadata(path).unwrap();
+    (found.uid(), found.mode() & 0o7777)
+}
+
+/// Launches a command task under the number `seq`, and waits for its end.
+async fn run(pilot: &mut Pilot, seq: u64, task: Task) -> (TaskState, String) {
+    let id = task.info.task_id.value.clone();
+    pilot.say(MasterMessage::Orders(vec![launch(seq, &[task], None, true)])).await;
+    (pilot.end_of(&id).await, pilot.message_of(&id))
+}
+
+#[track_caller]
+fn assert_finished((state, message): (TaskState, String)) {
+    assert_eq!(state, TaskState::Finished, "{message}");
+}
+
+#[track_caller]
+fn assert_failed((state, message): (TaskState, String), text: &str) {
+    assert!(state == TaskState::Failed && message.contains(text), "{state:?}: {message}");
+}
+
+fn fetching(task: Task, file: &Path) -> Task {
+    let uri = v1::command_info::Uri { value: file.display().to_string(), ..Default::default() };
+    task.change(|info| info.command.as_mut().unwrap().uris.push(uri))
+}
+
+/// Packs what a shell command leaves in an empty directory.
+fn archive(rig: &Rig, name: &str, make: &str) -> PathBuf {
+    let line = format!("mkdir {name} && cd {name} && {make} && tar -cf ../{name}.tar .");
+    let mut shell = Command::new("sh");
+    assert!(shell.args(["-c", &line]).current_dir(rig.work_dir()).status().unwrap().success());
+    rig.work_dir().join(format!("{name}.tar"))
+}
+
+/// An agent that has carried out orders 1 and 2, and the volume `v1`.
+async fn with_volume(rig: &mut Rig, shared: bool) -> (Pilot, Resource) {
+    let pilot = Pilot::start(rig, &[]).await;
+    let mut volume = rig.volume("v1", 64);
+    volume.shared = shared;
+    let orders =
+        vec![rig.reserve(64), rig.order(Operation::Create { volumes: vec![volume.clone()] })];
+    pilot.say(MasterMessage::Orders(orders)).await;
+    (pilot, volume)
+}
+
+#[tokio::test]
+async fn a_task_of_an_unknown_or_empty_user_never_runs() {
+    let rig = Rig::new(Kind::Root);
+    let mut pilot = Pilot::start(&rig, &[]).await;
+    let cases =
+        [("no-such-user", "\"no-such-user\" is unknown"), ("0", "is unknown"), ("", "empty")];
+    for (seq, (user, text)) in (1..).zip(cases) {
+        let task = Task::shell(&format!("t{seq}"), "true").by(user);
+        assert_failed(run(&mut pilot, seq, task).await, text);
+    }
+    pilot.stop().await;
+}
+
+#[tokio::test]
+async fn a_task_inherits_only_the_listed_variables() {
+    let rig = Rig::new(Kind::Root);
+    let mut pilot = Pilot::start(&rig, &["--executor-environment-variables", r#"{"A":"b"}"#]).await;
+    let task = Task::shell("t", "env").change(|info| {
+        info.command.as_mut().unwrap().shell = Some(false);
+    });
+    assert_finished(run(&mut pilot, 1, task).await);
+    let listed = ["MESOS_", "LC_", "LANG=", "LANGUAGE=", "TZ=", "PATH="];
+    let all = fs::read_to_string(sandbox(&rig, "t").join("stdout")).unwrap();
+    let others = all.lines().filter(|line| !listed.iter().any(|start| line.starts_with(start)));
+    let names: Vec<&str> = others.map(|line| line.split('=').next().unwrap()).collect();
+    assert_eq!(names, ["A"]);
+    pilot.stop().await;
+}
+
+#[tokio::test]
+async fn files_are_fetched_with_the_rights_of_the_task() {
+    if !is_root() {
+        return;
+    }
+    let rig = Rig::new(Kind::Root);
+    let mut pilot = Pilot::start(&rig, &[]).await;
+    let secret = rig.work_dir().join("secret");
+    fs::write(&secret, "of root").unwrap();
+    fs::set_permissions(&secret, Permissions::from_mode(0o600)).unwrap();
+    let task = fetching(Task::shell("t1", "true").by("nobody"), &secret);
+    assert_failed(run(&mut pilot, 1, task).await, "Permission denied");
+    assert!(!sandbox(&rig, "t1").join("secret").exists());
+
+    let packed = archive(&rig, "a", "echo x > file && echo y | gzip > ../plain.gz");
+    let task = fetching(Task::shell("t2", "grep x file && grep y plain").by("nobody"), &packed);
+    assert_finished(run(&mut pilot, 2, fetching(task, &rig.work_dir().join("plain.gz"))).await);
+    assert_eq!(access(&sandbox(&rig, "t2").join("file")).0, uid("nobody"));
+    assert_eq!(access(&sandbox(&rig, "t2")), (uid("nobody"), 0o700));
+    pilot.stop().await;
+}
+
+#[tokio::test]
+async fn an_archive_cannot_redirect_the_logs() {
+    let rig = Rig::new(Kind::Root);
+    let mut pilot = Pilot::start(&rig, &[]).await;
+    let victim = rig.work_dir().join("victim");
+    fs::write(&victim, "").unwrap();
+    let link = format!("ln -s {}", victim.display());
+    let cases = [(link.as_str(), "stdout"), (&link, "stderr"), ("mkfifo", "stdout")];
+    for (seq, (make, log)) in (1..).zip(cases) {
+        let id = format!("t{seq}");
+        let packed = archive(&rig, &id, &format!("{make} {log}"));
+        let task = fetching(Task::shell(&id, "echo out; echo err >&2"), &packed);
+        assert_failed(run(&mut pilot, seq, task).await, &format!("/{log}: "));
+        assert_eq!(fs::read(&victim).unwrap(), b"");
+    }
+    pilot.stop().await;
+}
+
+#[tokio::test]
+async fn an_archive_cannot_replace_a_volume() {
+    let mut rig = Rig::new(Kind::Root);
+    let (mut pilot, volume) = with_volume(&mut rig, false).await;
+    let packed = archive(&rig, "a", "mkdir data && echo x > data/packed");
+    let task = fetching(Task::shell("t", "echo x > data/file").with(volume), &packed);
+    assert_failed(run(&mut pilot, 3, task).await, "container path 'data' exists");
+    assert_eq!(fs::read_dir(rig.directory("v1")).unwrap().count(), 0);
+    pilot.stop().await;
+}
+
+#[tokio::test]
+async fn the_volume_of_a_default_executor_is_placed() {
+    let mut rig = Rig::new(Kind::Root);
+    let (mut pilot, volume) = with_volume(&mut rig, false).await;
+    let group = [Task::shell("t", "echo x > ../../data/file")];
+    let mut order = launch(3, &group, Some((default_executor("e"), true)), true);
+    let Operation::Launch(launch) = &mut order.operation else { unreachable!() };
+    launch.executor.as_mut().unwrap().resources.push(volume);
+    pilot.say(MasterMessage::Orders(vec![order])).await;
+    assert_eq!(pilot.end_of("t").await, TaskState::Finished);
+    assert_eq!(fs::read_to_string(rig.directory("v1").join("file")).unwrap(), "x\n");
+    pilot.stop().await;
+}
+
+#[tokio::test]
+async fn sandboxes_and_volumes_are_closed_to_other_users() {
+    if !is_root() {
+        return;
+    }
+    let mut rig = Rig::new(Kind::Root);
+    let (mut pilot, volume) = with_volume(&mut rig, false).await;
+    let task = Task::shell("t1", "echo x > $MESOS_SANDBOX/data/file").by("nobody");
+    assert_finished(run(&mut pilot, 3, task.with(volume.clone())).await);
+    for path in [sandbox(&rig, "t1"), rig.directory("v1")] {
+        assert_eq!(access(&path), (uid("nobody"), 0o700), "{}", path.display());
+    }
+    assert_eq!(access(&rig.work_dir().join("meta/runs")), (0, 0o700));
+    let next = Task::shell("t2", "cat data/file && touch data/more").by("daemon").with(volume);
+    assert_finished(run(&mut pilot, 4, next).await);
+    assert_eq!(access(&rig.directory("v1")), (uid("daemon"), 0o700));
+
+    let group = [
+        Task::shell("g1", "touch $MESOS_SANDBOX/own").by("nobody"),
+        Task::shell("g2", "touch own && ! ls ../g1 && ! touch ../g3").by("daemon"),
+    ];
+    let order = launch(5, &group, Some((default_executor("e"), true)), true);
+    pilot.say(MasterMessage::Orders(vec![order])).await;
+    for task in ["g1", "g2"] {
+        assert_eq!(pilot.end_of(task).await, TaskState::Finished, "{task}");
+    }
+    pilot.stop().await;
+}
+
+#[tokio::test]
+async fn a_shared_volume_is_open_to_its_tasks_only() {
+    if !is_root() {
+        return;
+    }
+    let mut rig = Rig::new(Kind::Root);
+    let (mut pilot, volume) = with_volume(&mut rig, true).await;
+    let line = "echo x > data/first; until test -e data/go; do sleep 0.01; done";
+    let first = Task::shell("t1", line).by("nobody").with(volume.clone());
+    pilot.say(MasterMessage::Orders(vec![launch(3, &[first], None, true)])).await;
+    wait_for(&rig.directory("v1").join("first")).await;
+    let stranger = Task::shell("t2", &format!("! ls {}", rig.directory("v1").display()));
+    assert_finished(run(&mut pilot, 4, stranger.by("daemon")).await);
+    let second = Task::shell("t3", "cat data/first && touch data/go").by("daemon").with(volume);
+    assert_finished(run(&mut pilot, 5, second).await);
+    assert_eq!(pilot.end_of("t1").await, TaskState::Finished);
+    assert_eq!(access(&rig.directory("v1")), (uid("nobody"), 0o2770));
+    pilot.stop().await;
+}
