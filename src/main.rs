@@ -91,6 +91,9 @@ fn master(argv: &[String]) -> Result<(), Failure> {
     let (flags, origins) = MASTER.parse::<master::config::Flags>(argv)?;
     let config = flags.into_config().map_err(|error| usage("master", &origins, error))?;
     let filter = telemetry::start(&telemetry::server_default())?;
+    for exposure in config.exposures() {
+        tracing::warn!("{exposure}");
+    }
     let open_files_max = files::raise_limit();
     if open_files_max < MASTER_FILES_MIN {
         tracing::warn!(open_files_max, "few files may be open: each agent and client needs one");

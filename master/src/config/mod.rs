@@ -5,6 +5,7 @@
 
 mod address;
 mod dormant;
+mod exposure;
 mod flags;
 mod forgetting;
 mod join;
