@@ -75,6 +75,8 @@ pub struct Member {
     pub matched: Option<LogIndex>,
     /// Entries of the leader's log that are not known to be on its disk; only the leader can tell.
     pub lag: Option<u64>,
+    /// Median of the recent round trips to it: of heartbeats, or of pre-votes while nobody leads.
+    pub round_trip: Option<Duration>,
 }
 
 type Change = ChangeMembers<u64, Peer>;
@@ -97,6 +99,7 @@ impl<M: Machine> Node<M> {
             is_answering: picture.is_leading.then(|| picture.answering.contains(id)),
             matched: picture.matched(*id).map(|id| LogIndex(id.index)),
             lag: picture.is_leading.then(|| picture.lag(*id)),
+            round_trip: self.inner.members.round_trips.of(*id),
         });
         members.collect()
     }

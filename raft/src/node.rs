@@ -428,7 +428,6 @@ impl<M: Machine> Node<M> {
                 id: MasterId(*id),
                 address: node.addr.clone(),
                 advertise: inner.handshake.advertise_of(*id),
-                round_trip: inner.members.round_trips.of(*id),
                 matched: index(matched.and_then(|matched| matched.get(id).copied().flatten())),
             })
             .collect();

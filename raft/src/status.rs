@@ -100,8 +100,6 @@ pub struct PeerStatus {
     pub address: String,
     /// Public address that it announced, once it was met.
     pub advertise: Option<String>,
-    /// Median of the recent round trips to it: of heartbeats, or of pre-votes while nobody leads.
-    pub round_trip: Option<Duration>,
     /// Last entry that is known to be on its disk; only while this node leads.
     pub matched: Option<LogIndex>,
 }

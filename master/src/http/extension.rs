@@ -47,6 +47,8 @@ struct Server {
     disk_full: bool,
     /// 99th percentile of the log's recent writes, each with one sync.
     fsync_p99_seconds: Option<f64>,
+    /// The shortest election timeout in force: a slow disk may have raised it.
+    election_timeout_seconds: f64,
     /// This master's clock, in Unix time.
     time: f64,
     /// How this master's state was found to differ; while it is rebuilt.
@@ -114,6 +116,7 @@ pub(super) fn server(app: &App, incoming: &Incoming) -> Result<Response, Failure
         disk_stalled_seconds: status.disk_stalled.map(|stalled| stalled.as_secs_f64()),
         disk_full: status.is_full,
         fsync_p99_seconds: status.commit_p99.map(|p99| p99.as_secs_f64()),
+        election_timeout_seconds: status.timing.election_timeout.as_secs_f64(),
         time: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
         quarantine: status.quarantine.map(|found| Quarantine {
             index: found.index.0,

@@ -42,6 +42,8 @@ pub(super) struct Entry {
     /// The last entry known to be on its disk, and how many it lacks.
     matched: Option<u64>,
     lag: Option<u64>,
+    /// From the master that answers to this one, if it has called it lately.
+    round_trip_seconds: Option<f64>,
 }
 
 impl Entry {
@@ -58,6 +60,7 @@ impl Entry {
             answering: member.is_answering,
             matched: member.matched.map(|index| index.0),
             lag: member.lag,
+            round_trip_seconds: member.round_trip.map(|trip| trip.as_secs_f64()),
         }
     }
 }

@@ -83,8 +83,8 @@ fn links_that_become_slow_keep_their_leader() {
         world.run(5 * SECOND);
         assert_serves(&mut world, &format!("{millis} ms"));
         assert_eq!(world.leader(), Some(before), "{millis} ms");
-        for peer in world.status(before.0).unwrap().peers {
-            let measured = peer.round_trip.unwrap().as_millis();
+        for peer in (1..=SIZE).filter(|id| *id != before.0) {
+            let measured = world.round_trip(before.0, peer).unwrap().as_millis();
             assert!(measured.abs_diff(millis.into()) < 10, "{measured} ms instead of {millis}");
         }
     }
@@ -111,8 +111,7 @@ fn link_too_slow_for_an_election_is_measured() {
     world.set_round_trip(Duration::from_millis(450));
     world.kill(old);
     world.run(10 * SECOND);
-    let survivor = (1..=SIZE).find(|id| *id != old).unwrap();
-    let peers = world.status(survivor).unwrap().peers;
-    let measured = peers.iter().find(|peer| peer.id.0 != old).unwrap().round_trip.unwrap();
+    let survivors: Vec<u64> = (1..=SIZE).filter(|id| *id != old).collect();
+    let measured = world.round_trip(survivors[0], survivors[1]).unwrap();
     assert!(measured.as_millis().abs_diff(450) < 10, "{measured:?}");
 }

@@ -12,6 +12,8 @@ use super::super::output::text;
 const LAG_MAX: u64 = 10_000;
 /// A quarter of the shortest election timeout: the masters themselves warn beyond it.
 const FSYNC_MAX: f64 = 0.075;
+/// Seconds of round trip between masters beyond which callers notice it.
+const ROUND_TRIP_MAX: f64 = 0.05;
 /// Seconds by which clocks may differ before people are confused by what they read.
 const CLOCKS_MAX: f64 = 1.0;
 /// Agents that a finding names.
@@ -98,6 +100,7 @@ pub(super) fn all(picture: &Picture) -> Vec<Finding> {
         masters.flat_map(|master| of_master(master, &picture.members)).collect();
     findings.extend(leadership(picture));
     findings.extend(picture.members.iter().filter_map(of_member));
+    findings.extend(slowest_link(picture));
     findings.extend(voters(&picture.members));
     findings.extend(clocks(&picture.masters));
     findings.extend(versions(picture));
@@ -178,6 +181,31 @@ fn of_member(member: &Value) -> Option<Finding> {
         let what = format!("master {id} is a learner and has no vote");
         Finding::note(what, format!("make it a voter: holdfast server promote {id}"))
     })
+}
+
+/// The slowest link that any master has measured. Elections need a round trip within the timeout.
+fn slowest_link(picture: &Picture) -> Option<Finding> {
+    let links = picture.servers().flat_map(|server| {
+        let members = server["members"].as_array().into_iter().flatten();
+        members.filter_map(move |to| Some((to["round_trip_seconds"].as_f64()?, server, to)))
+    });
+    let (trip, from, to) = links.max_by(|one, other| one.0.total_cmp(&other.0))?;
+    let timeout = from["election_timeout_seconds"].as_f64()?;
+    let (from, to, millis) = (&from["id"], &to["id"], trip * 1000.0);
+    let what = format!(
+        "network latency: a round trip from master {from} to master {to} takes {millis:.0} ms"
+    );
+    if trip > timeout {
+        let what = format!("{what}, more than the election timeout of {:.0} ms", timeout * 1000.0);
+        let advice = format!(
+            "put the masters closer together, or start all of them with --election-timeout={:.0}ms",
+            millis * 2.0
+        );
+        return Some(Finding::wrong(what, advice));
+    }
+    let advice = "a write or a linearizable read takes one round trip to a majority: put the \
+                  masters closer together if that is too slow";
+    (trip > ROUND_TRIP_MAX).then(|| Finding::note(what, advice))
 }
 
 fn voters(members: &[Value]) -> Option<Finding> {
@@ -269,6 +297,7 @@ mod tests {
     fn server(id: u64) -> Value {
         json!({"id": id, "role": "follower", "term": 2, "leader": {"id": 1, "advertise": "a:1"},
             "disk_full": false, "disk_stalled_seconds": null, "fsync_p99_seconds": 0.002,
+            "election_timeout_seconds": 0.3,
             "quarantine": null, "version": "0.1.0", "level": 3, "level_known": 3})
     }
 
@@ -342,6 +371,22 @@ mod tests {
         assert!(closed.refusal().is_some());
         let nobody = Picture::default();
         assert!(all(&nobody)[0].what.contains("nobody leads"));
+    }
+
+    #[test]
+    fn slow_links() {
+        let slow = |seconds: f64| {
+            move |picture: &mut Picture| {
+                let members = json!([{"id": 1, "round_trip_seconds": 0.001},
+                    {"id": 2, "round_trip_seconds": null}, {"id": 3, "round_trip_seconds": seconds}]);
+                with(picture, "members", members);
+            }
+        };
+        check(Weight::Note, "from master 2 to master 3 takes 120 ms", slow(0.12));
+        check(Weight::Wrong, "400 ms, more than the election timeout of 300 ms", slow(0.4));
+        let mut near = healthy();
+        slow(0.04)(&mut near);
+        assert!(all(&near).is_empty());
     }
 
     #[test]

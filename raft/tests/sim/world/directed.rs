@@ -25,6 +25,11 @@ impl World {
         self.nodes.lock().get(&id).map(|node| node.status())
     }
 
+    /// The round trip that one node has measured to another.
+    pub(crate) fn round_trip(&self, from: u64, to: u64) -> Option<Duration> {
+        self.running(from).membership().iter().find(|member| member.id.0 == to)?.round_trip
+    }
+
     /// Writes keys on a node that leads.
     pub(crate) fn write(&mut self, id: u64, keys: Range<u64>) {
         let Running { node, runtime } = self.running(id);
