@@ -82,12 +82,30 @@ pub enum RunError {
         #[source]
         source: io::Error,
     },
-    /// The node does not start: data of another cluster or id, damaged data, a taken port.
+    /// The node does not start: data of another cluster or id, a taken port.
     #[error(transparent)]
-    Start(#[from] StartError),
+    Start(StartError),
+    /// A file in the work directory is damaged.
+    #[error(
+        "{0}. Nothing was deleted. If a newer version wrote the file, run that version. Otherwise, \
+         while a majority of the masters is intact, start one with a new --id, an empty \
+         --work-dir and --join, and run 'holdfast server replace'. Without a majority use \
+         'holdfast recover' (with --cut-journal for a damaged journal) or 'holdfast snapshot \
+         restore'"
+    )]
+    Damaged(StartError),
     /// The system refuses threads or signal handlers.
     #[error("cannot start")]
     System(#[source] io::Error),
+}
+
+impl From<StartError> for RunError {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::Corrupt { .. } => Self::Damaged(error),
+            other => Self::Start(other),
+        }
+    }
 }
 
 /// Runs a master until SIGTERM or SIGINT, which is no error.

@@ -109,7 +109,8 @@ pub struct Limits {
     pub message_bytes: usize,
     /// Bytes written to the log in one group.
     pub commit_bytes: usize,
-    /// Size of each of the two segments of a new journal; a larger group makes one larger.
+    /// Size of each of the two segments of a journal; a larger group makes one larger. A shorter
+    /// one counts as cut, so this cannot be raised for a directory that exists.
     pub journal_bytes: usize,
     /// Bytes of the newest entries kept in memory; older ones are read from the disk.
     pub cache_bytes: usize,

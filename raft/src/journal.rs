@@ -12,6 +12,7 @@
 mod frame;
 mod record;
 mod recovery;
+mod watermark;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ use crate::runtime;
 
 use frame::{Kind, Place};
 pub(crate) use record::Record;
+use watermark::Watermark;
 
 pub(crate) const SEGMENTS: usize = 2;
 /// Version of the mark, and the highest that this program reads.
@@ -82,7 +84,14 @@ impl Mark {
 }
 
 /// The segments of a log, open.
-pub(crate) struct Segments([Segment; SEGMENTS]);
+pub(crate) struct Segments {
+    files: [Segment; SEGMENTS],
+    /// The log's database.
+    log: PathBuf,
+    /// The length with which each was made. A segment may grow, and never shrinks.
+    bytes: u64,
+    watermark: Option<Watermark>,
+}
 
 struct Segment {
     path: PathBuf,
@@ -95,9 +104,21 @@ fn path_of(log: &Path, slot: usize) -> PathBuf {
     log.with_file_name(format!("{stem}-{slot}.journal"))
 }
 
-/// Whether there is a segment beside a log.
+/// Whether there is a part of a journal beside a log.
 pub(crate) fn is_beside(disk: &dyn Disk, log: &Path) -> io::Result<bool> {
-    Ok(disk.holds_data(&path_of(log, 0))? || disk.holds_data(&path_of(log, 1))?)
+    Ok(disk.holds_data(&path_of(log, 0))?
+        || disk.holds_data(&path_of(log, 1))?
+        || disk.holds_data(&watermark::path_of(log))?)
+}
+
+/// Whether a group was ever written to a journal beside a log. The first goes to segment 0.
+pub(crate) fn was_used(disk: &dyn Disk, log: &Path) -> Result<bool, StartError> {
+    let path = path_of(log, 0);
+    if !disk.holds_data(&path).map_err(|source| StartError::Io { path, source })? {
+        return Ok(false);
+    }
+    let image = Segment::open(disk, log, 0)?.read()?;
+    Ok(image.iter().skip(frame::BLOCK).any(|byte| *byte != 0))
 }
 
 fn slot_number(slot: usize) -> u32 {
@@ -124,12 +145,26 @@ impl Segments {
             disk.rename(&unfinished, &path).map_err(io)?;
         }
         let mark = Mark { journal, applied: 0, generations: [1, 2] };
-        Ok((Self::open(disk, log)?, mark))
+        Ok((Self::open(disk, log, bytes)?, mark))
     }
 
-    /// Opens those that the database knows.
-    pub(crate) fn open(disk: &dyn Disk, log: &Path) -> Result<Self, StartError> {
-        Ok(Self([Segment::open(disk, log, 0)?, Segment::open(disk, log, 1)?]))
+    /// Opens those that the database knows, which were made of `bytes` each.
+    pub(crate) fn open(disk: &dyn Disk, log: &Path, bytes: usize) -> Result<Self, StartError> {
+        Ok(Self {
+            files: [Segment::open(disk, log, 0)?, Segment::open(disk, log, 1)?],
+            log: log.to_owned(),
+            bytes: bytes as u64,
+            watermark: Watermark::read(disk, log)?,
+        })
+    }
+
+    /// Gives segments that were cut short their length again, once their loss is accepted.
+    pub(crate) fn extend(&self) -> io::Result<()> {
+        for segment in self.files.iter().filter(|segment| segment.len < self.bytes) {
+            segment.file.set_len(self.bytes)?;
+            segment.file.sync_data()?;
+        }
+        Ok(())
     }
 
     /// What the journal holds behind `mark`, and the last group of it.
@@ -141,21 +176,44 @@ impl Segments {
     /// The same as far as it is whole, for those who look at damage or give up what is behind it.
     pub(crate) fn up_to_damage(&self, mark: &Mark) -> Result<Tail, StartError> {
         let mut images = Vec::new();
-        for (slot, segment) in self.0.iter().enumerate() {
+        for (slot, segment) in self.files.iter().enumerate() {
             let image = segment.read()?;
             frame::check_block(&image, mark.journal, slot_number(slot))
                 .map_err(|error| corrupt(&segment.path, error))?;
             images.push(image);
         }
-        let recovery::Damage { slot, reason, whole } = match recovery::tail(&images, mark) {
-            Ok((records, last)) => return Ok(Tail { records, last, damage: None }),
-            Err(damage) => damage,
-        };
-        let damage = corrupt(&self.0[slot].path, reason);
-        match whole {
-            Some((records, last)) => Ok(Tail { records, last, damage: Some(damage) }),
-            None => Err(damage),
+        let watermark = self.watermark.filter(|noted| noted.journal == mark.journal);
+        if watermark.is_some_and(|noted| mark.generations.iter().all(|it| noted.generation > *it)) {
+            return Err(corrupt(&self.log, "it is older than the journal beside it"));
         }
+        let (records, last, damage) = match recovery::tail(&images, mark) {
+            Ok((records, last)) => {
+                (records, last, watermark.and_then(|noted| self.lost_end(noted, mark, last)))
+            }
+            Err(recovery::Damage { slot, reason, whole }) => {
+                let damage = corrupt(&self.files[slot].path, reason);
+                let Some((records, last)) = whole else { return Err(damage) };
+                (records, last, Some(damage))
+            }
+        };
+        // A cut explains any other damage, and is the only sign of it without a watermark.
+        Ok(Tail { records, last, damage: self.cut_short().or(damage) })
+    }
+
+    fn cut_short(&self) -> Option<StartError> {
+        let Segment { path, len, .. } = self.files.iter().find(|file| file.len < self.bytes)?;
+        Some(corrupt(path, format!("it is cut to {len} of {} bytes", self.bytes)))
+    }
+
+    /// Groups behind `last` that were synced. Those of a generation that is over are in the
+    /// database, or were given up by a recovery.
+    fn lost_end(&self, noted: Watermark, mark: &Mark, last: u64) -> Option<StartError> {
+        let slot = mark.generations.iter().position(|it| *it == noted.generation)?;
+        (noted.sequence > last).then(|| {
+            let reason =
+                format!("groups {} to {} were synced, and are gone", last + 1, noted.sequence);
+            corrupt(&self.files[slot].path, reason)
+        })
     }
 }
 
@@ -212,6 +270,7 @@ impl Segment {
 /// The writing end of the journal.
 pub(crate) struct Journal {
     segments: Segments,
+    watermark: Box<dyn File>,
     number: u64,
     slot: usize,
     generation: u64,
@@ -223,16 +282,25 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// A journal in whose segments nothing is that `mark` does not cover.
-    pub(crate) fn new(segments: Segments, mark: &Mark) -> Self {
-        Self {
+    pub(crate) fn new(
+        disk: &dyn Disk,
+        segments: Segments,
+        mark: &Mark,
+    ) -> Result<Self, StartError> {
+        let path = watermark::path_of(&segments.log);
+        let journal = Self {
             segments,
+            watermark: open_file(disk, &path)?,
             number: mark.journal,
             slot: 0,
             generation: mark.generations[0],
             offset: frame::BLOCK as u64,
             sequence: mark.applied,
             group: Vec::new(),
-        }
+        };
+        // Now, so that the file has its block before the disk can be full.
+        journal.note().map_err(|source| StartError::Io { path, source })?;
+        Ok(journal)
     }
 
     /// The segment that is being filled.
@@ -250,7 +318,7 @@ impl Journal {
     pub(crate) fn stage(&mut self, records: &[Record]) -> bool {
         frame::begin(&mut self.group, records);
         let end = self.offset + self.group.len() as u64;
-        end <= self.segments.0[self.slot].len || self.offset == frame::BLOCK as u64
+        end <= self.segments.files[self.slot].len || self.offset == frame::BLOCK as u64
     }
 
     /// Goes on in the other segment, which was given `generation` for that.
@@ -264,13 +332,18 @@ impl Journal {
     pub(crate) fn commit(&mut self) -> io::Result<()> {
         let (place, sequence) = (self.place(), self.sequence + 1);
         frame::finish(&mut self.group, place, sequence, Kind::Group);
-        let segment = &mut self.segments.0[self.slot];
+        let segment = &mut self.segments.files[self.slot];
         segment.file.write(self.offset, &self.group)?;
         segment.file.sync_data()?;
         self.offset += self.group.len() as u64;
         segment.len = segment.len.max(self.offset);
         self.sequence = sequence;
-        Ok(())
+        self.note()
+    }
+
+    fn note(&self) -> io::Result<()> {
+        let (journal, generation, sequence) = (self.number, self.generation, self.sequence);
+        Watermark { journal, generation, sequence }.write(self.watermark.as_ref())
     }
 
     /// Says that all groups were synced. Without it damage to the last one would look like a
@@ -279,7 +352,7 @@ impl Journal {
         let place = self.place();
         frame::begin(&mut self.group, &[]);
         frame::finish(&mut self.group, place, self.sequence, Kind::Seal);
-        let segment = &self.segments.0[self.slot];
+        let segment = &self.segments.files[self.slot];
         if self.offset + self.group.len() as u64 > segment.len {
             return Ok(());
         }

@@ -19,7 +19,8 @@ use crate::log_store::LogStore;
 use crate::storage_tests::{Sum, append, entry, id};
 use crate::types::{CommittedLeaderId, Entry, LogId, Vote};
 
-const FILES: [&str; 3] = ["raft-log.redb", "raft-log-0.journal", "raft-log-1.journal"];
+const FILES: [&str; 4] =
+    ["raft-log.redb", "raft-log-0.journal", "raft-log-1.journal", "raft-log.watermark"];
 /// A block and room for a few groups.
 const SMALL: usize = 8 << 10;
 
@@ -172,7 +173,7 @@ async fn groups() -> TempDir {
 #[tokio::test]
 async fn damage_is_told_and_nothing_is_changed() {
     type Damage = fn(&Path);
-    let damages: [(&str, &str, Damage); 6] = [
+    let damages: [(&str, &str, Damage); 10] = [
         ("raft-log-0.journal", "group 1 is damaged or gone, group 2 is whole", |dir| {
             flip(dir.join("raft-log-0.journal"), 4096 + 100);
         }),
@@ -184,6 +185,24 @@ async fn damage_is_told_and_nothing_is_changed() {
         }),
         ("raft-log-1.journal", "it is cut", |dir| {
             fs::write(dir.join("raft-log-1.journal"), b"short").unwrap();
+        }),
+        ("raft-log-0.journal", "it is cut to 4400 of 8192 bytes", |dir| {
+            // As in a directory of a version that wrote none.
+            fs::remove_file(dir.join("raft-log.watermark")).unwrap();
+            let file = fs::File::options().write(true).open(dir.join("raft-log-0.journal"));
+            file.unwrap().set_len(4400).unwrap();
+        }),
+        ("raft-log-0.journal", "groups 1 to 4 were synced, and are gone", |dir| {
+            let file = fs::File::options().write(true).open(dir.join("raft-log-0.journal"));
+            let file = file.unwrap();
+            file.set_len(4096).and_then(|()| file.set_len(8192)).unwrap();
+        }),
+        ("raft-log.redb", "it does not know the journal beside it, which is in use", |dir| {
+            fs::remove_file(dir.join("raft-log.redb")).unwrap();
+            redb::Database::create(dir.join("raft-log.redb")).unwrap();
+        }),
+        ("raft-log.redb", "it is missing, while its journal is there", |dir| {
+            FILES[..3].iter().for_each(|file| fs::write(dir.join(file), b"").unwrap());
         }),
         ("raft-log-0.journal", "it belongs to another log", |dir| {
             let other = dir.join("raft-log-1.journal");
@@ -207,6 +226,48 @@ async fn damage_is_told_and_nothing_is_changed() {
             }
         }
     }
+}
+
+/// Each file of a killed process is cut, zeroed from some place on, or replaced by an older copy.
+/// The log then has every entry, or is refused by the name of that file and stays repairable.
+#[tokio::test]
+async fn lost_end_of_any_file_loses_no_entry_silently() {
+    const ENTRIES: u64 = 40;
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = open(dir.path(), SMALL).unwrap();
+    let mut older = Vec::new();
+    for index in 0..ENTRIES {
+        append(&mut log, vec![entry(index, 100)]).await;
+        older.extend((index % 13 == 0 && index < 30).then(|| killed(dir.path())));
+    }
+    let intact = killed(dir.path());
+    log.close().await.unwrap();
+    let mut refusals = 0;
+    for file in FILES {
+        let bytes = fs::read(intact.path().join(file)).unwrap();
+        let cuts = (0..8).map(|eighths| bytes[..bytes.len() * eighths / 8].to_vec());
+        let zeroed = cuts.clone().map(|cut| [vec![0; bytes.len() - cut.len()], cut]);
+        let zeroed = zeroed.map(|[zeros, cut]| [cut, zeros].concat());
+        let copies = older.iter().map(|copy| fs::read(copy.path().join(file)).unwrap());
+        for (case, damaged) in cuts.chain(zeroed).chain(copies).enumerate() {
+            let copy = killed(intact.path());
+            let path = copy.path().join(file);
+            fs::write(&path, damaged).unwrap();
+            let mut log = match open(copy.path(), SMALL) {
+                Ok(log) => log,
+                Err(StartError::Corrupt { path: named, reason }) => {
+                    assert_eq!(named, path, "case {case}: {reason}");
+                    refusals += 1;
+                    fs::write(&path, &bytes).unwrap();
+                    open(copy.path(), SMALL).unwrap()
+                }
+                Err(other) => panic!("{file}, case {case}: {other:?}"),
+            };
+            assert_eq!(indexes(&mut log).await.len() as u64, ENTRIES, "{file}, case {case}");
+            log.close().await.unwrap();
+        }
+    }
+    assert!(refusals > 30, "{refusals}");
 }
 
 /// A log of version 1 without a journal, as a released program left it.

@@ -38,11 +38,15 @@ pub(crate) fn open<M: Machine>(
     let database = database::open(disk, path)?;
     let (segments, mark, records) = match log_rows::mark(&database, path)? {
         Some(mut mark) => {
-            let segments = Segments::open(disk, path)?;
+            let segments = Segments::open(disk, path, journal_bytes)?;
             let (records, last) = segments.tail(&mark)?;
             mark.applied = last;
             mark.renew();
             (segments, mark, records)
+        }
+        // Making a journal would overwrite that one.
+        None if journal::was_used(disk, path)? => {
+            return Err(corrupt(path, "it does not know the journal beside it, which is in use"));
         }
         None => {
             let (segments, mark) = Segments::create(disk, path, journal_bytes)?;
@@ -59,7 +63,7 @@ pub(crate) fn open<M: Machine>(
         let raised = [meta(IDENTITY, identity)];
         log_rows::apply(&database, &raised, &mark, Durability::Immediate).map_err(io)?;
     }
-    let journal = Journal::new(segments, &mark);
+    let journal = Journal::new(disk, segments, &mark)?;
     Ok(Opened { database, journal, mark, stored })
 }
 

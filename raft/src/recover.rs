@@ -14,6 +14,7 @@ use redb::Durability;
 use resources::id::LogIndex;
 
 use crate::bootstrap::Files;
+use crate::config::Limits;
 use crate::env::{Disk, Environment, OpenError};
 use crate::error::StartError;
 use crate::journal::Segments;
@@ -108,12 +109,14 @@ pub fn cut_journal(work_dir: &Path) -> Result<Option<String>, StartError> {
     let (disk, path) = (Environment::os().disk, Files::of(work_dir).log);
     let database = database::open(disk.as_ref(), &path)?;
     let Some(mut mark) = log_rows::mark(&database, &path)? else { return Ok(None) };
-    let tail = Segments::open(disk.as_ref(), &path)?.up_to_damage(&mark)?;
+    let segments = Segments::open(disk.as_ref(), &path, Limits::default().journal_bytes)?;
+    let tail = segments.up_to_damage(&mark)?;
     let Some(damage) = tail.damage else { return Ok(None) };
     mark.applied = tail.last;
     mark.renew();
     write_mark(disk.as_ref(), &work_dir.join(MARK))
         .and_then(|()| log_rows::apply(&database, &tail.records, &mark, Durability::Immediate))
+        .and_then(|()| segments.extend())
         .map_err(|source| StartError::Io { path, source })?;
     Ok(Some(damage.to_string()))
 }

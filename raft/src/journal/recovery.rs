@@ -1,5 +1,5 @@
 //! What a start takes from the journal. Must not know files or what records mean.
-//! Next: `../log_rows.rs`.
+//! Next: `watermark.rs`.
 //!
 //! A group is begun only after the one before it was synced. So everything behind the last whole
 //! group is what a power cut took before it was promised; whatever is missing before it, or
@@ -8,7 +8,7 @@
 use bytes::Bytes;
 
 use super::frame::{self, Kind};
-use super::{Mark, Record};
+use super::{Mark, Record, SEGMENTS};
 
 /// Why the journal cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), 
     // Stable, so that the frames of a segment stay in the order of their places.
     found.sort_by_key(|(_, frame)| frame.generation);
     let mut last = mark.applied;
-    for (slot, frame) in found {
+    for (mut slot, frame) in found {
         let next = last + 1;
         let reason = match frame.kind {
             Kind::Group if frame.sequence <= mark.applied => continue,
@@ -50,6 +50,10 @@ pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), 
                 Err(error) => error.to_string(),
             },
             Kind::Group => {
+                // A gap before the first frame of a segment is at the end of the other one.
+                if frame.payload.start == frame::BLOCK + frame::HEAD {
+                    slot = (slot + 1) % SEGMENTS;
+                }
                 format!("group {next} is damaged or gone, group {} is whole", frame.sequence)
             }
             Kind::Seal if frame.sequence > last => {

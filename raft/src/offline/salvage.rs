@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use super::{Content, LogEntry};
 use crate::bootstrap::Files;
 use crate::codec::{self, Undecodable};
+use crate::config::Limits;
 use crate::database::{corrupt, io_error};
 use crate::env::Environment;
 use crate::error::StartError;
@@ -86,7 +87,8 @@ pub fn salvage<C: DeserializeOwned>(
 fn bring_journal(copy: &Database, path: &Path) -> Result<(), StartError> {
     let Some(mark) = log_rows::mark(copy, path)? else { return Ok(()) };
     let disk = Environment::os().disk;
-    let tail = Segments::open(disk.as_ref(), path)?.up_to_damage(&mark)?;
+    let tail = Segments::open(disk.as_ref(), path, Limits::default().journal_bytes)?
+        .up_to_damage(&mark)?;
     log_rows::apply(copy, &tail.records, &mark, Durability::None)
         .map_err(|source| StartError::Io { path: path.to_owned(), source })?;
     tail.damage.map_or(Ok(()), Err)
