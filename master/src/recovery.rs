@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use raft::{Content, Facts, LogEntry, Offline, ReplayError, Role, StartError, Unappliable};
@@ -172,7 +173,9 @@ impl Survivor {
         let path = work_dir.join(REPORT);
         let text = serde_json::to_vec_pretty(&self.report).map_err(io::Error::from);
         let written = text.and_then(|text| {
-            let mut file = fs::File::create(&path)?;
+            let mut options = fs::File::options();
+            let mut file =
+                options.write(true).create(true).truncate(true).mode(0o600).open(&path)?;
             file.write_all(&text)?;
             file.sync_all()
         });

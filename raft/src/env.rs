@@ -4,6 +4,7 @@
 //! sockets that strangers cannot read.
 
 mod os;
+mod private;
 mod tls;
 
 use std::fmt::Debug;
@@ -69,7 +70,7 @@ pub trait Listener: Send + Sync + 'static {
 
 /// Opens files.
 pub trait Disk: Send + Sync + 'static {
-    /// Makes a directory and its parents, durably.
+    /// Makes a directory and its parents, durably, and closes it to other users.
     ///
     /// # Errors
     /// Whatever the system says.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -145,6 +145,8 @@ fn save(file: &Path, bytes: &[u8]) -> Result<Summary, Failure> {
     let mut options = File::options();
     options.write(true).create(true).truncate(true).mode(0o600);
     let mut part = options.open(&unfinished).map_err(failed)?;
+    // One that was left over keeps its mode.
+    part.set_permissions(fs::Permissions::from_mode(0o600)).map_err(failed)?;
     part.write_all(bytes).and_then(|()| part.sync_all()).map_err(failed)?;
     let summary = read(&unfinished)?.summary();
     fs::rename(&unfinished, file).map_err(failed)?;

@@ -1,14 +1,15 @@
 //! The real world: files with locks, TCP sockets, OS threads, abort. Must not know what is
 //! written or sent.
 
-use std::fs::{self, File as OsFile, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File as OsFile, OpenOptions, TryLockError};
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use tokio::net::{TcpListener, TcpStream};
 
+use super::private::{self, DIRECTORY_MODE, FILE_MODE};
 use super::{BoxFuture, Disk, Executor, FatalHook, File, Listener, Network, OpenError, Socket};
 use crate::error::FatalError;
 
@@ -59,9 +60,11 @@ pub struct OsDisk;
 impl Disk for OsDisk {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         if dir.is_dir() {
-            return Ok(());
+            return private::restrict(dir);
         }
-        fs::create_dir_all(dir)?;
+        // Parents may be shared, and keep the usual mode.
+        dir.parent().map_or(Ok(()), fs::create_dir_all)?;
+        DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(dir)?;
         sync_parent(dir)
     }
     fn holds_data(&self, path: &Path) -> io::Result<bool> {
@@ -73,8 +76,7 @@ impl Disk for OsDisk {
     }
     fn open(&self, path: &Path) -> Result<Box<dyn File>, OpenError> {
         let is_new = !path.exists();
-        let file =
-            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = private_file().read(true).truncate(false).open(path)?;
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(OpenError::InUse),
@@ -98,13 +100,19 @@ impl Disk for OsDisk {
         Ok(Some(room.f_bavail.saturating_mul(room.f_frsize)))
     }
     fn reserve(&self, path: &Path, bytes: u64) -> io::Result<()> {
-        let file = OsFile::create(path)?;
+        let file = private_file().truncate(true).open(path)?;
         let made = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes);
         made.or_else(|error| {
             fs::remove_file(path)?;
             Err(error.into())
         })
     }
+}
+
+fn private_file() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).mode(FILE_MODE);
+    options
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {

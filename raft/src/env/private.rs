@@ -1,0 +1,58 @@
+//! Closes a master's work directory to other users: the log holds tasks' secrets. Older versions
+//! left the modes to the umask.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+pub(super) const FILE_MODE: u32 = 0o600;
+pub(super) const DIRECTORY_MODE: u32 = 0o700;
+const STICKY: u32 = 0o1000;
+
+/// How the names of a master's files begin.
+const OWN: [&str; 7] =
+    ["raft-", "trail-", "headroom", "quarantine", "recovery", "sync-test", "dismissed"];
+
+/// Restricts the master's files in `dir`, and `dir` itself unless it is shared: an agent's tasks
+/// may have to pass through it.
+pub(super) fn restrict(dir: &Path) -> io::Result<()> {
+    let mut is_shared = fs::metadata(dir)?.permissions().mode() & STICKY != 0;
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let is_own = OWN.iter().any(|own| name.as_encoded_bytes().starts_with(own.as_bytes()));
+        if is_own && entry.file_type()?.is_file() {
+            set_mode(&entry.path(), FILE_MODE);
+        } else if name != "lost+found" {
+            is_shared = true;
+        }
+    }
+    if !is_shared {
+        set_mode(dir, DIRECTORY_MODE);
+    }
+    Ok(())
+}
+
+/// Only the owner may, and a volume of a container often belongs to another user.
+fn set_mode(path: &Path, mode: u32) {
+    if let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode)) {
+        tracing::warn!(%error, "cannot close {} to other users: set its mode to {mode:o}", path.display());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shared_directory_and_foreign_files_keep_their_modes() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = ["", "raft-log.redb", "agent.redb"].map(|name| dir.path().join(name));
+        paths[1..].iter().for_each(|path| fs::write(path, "x").unwrap());
+        paths.iter().for_each(|path| set_mode(path, 0o755));
+        restrict(dir.path()).unwrap();
+        let modes = paths.map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777);
+        assert_eq!(modes, [0o755, 0o600, 0o755]);
+    }
+}
