@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::bootstrap::{self, Entry, Files};
 use crate::config::NodeConfig;
+use crate::dismissal::{self, Dismissal};
 use crate::divergence::{Audited, Auditor, Repair};
 use crate::env::{Environment, FatalHook, Listener};
 use crate::error::StartError;
@@ -89,6 +90,7 @@ impl<M: Machine> Node<M> {
         let files = Files::of(&config.work_dir);
         files.prepare(&environment, &config.work_dir)?;
         recover::check(environment.disk.as_ref(), &config.work_dir)?;
+        dismissal::check(environment.disk.as_ref(), &config.work_dir)?;
         let room = Arc::new(Room::new(environment.disk.clone(), config.work_dir.clone()));
         room.look();
         let log = LogStore::<M>::open(&environment, &files.log, &config.limits)?;
@@ -118,7 +120,7 @@ impl<M: Machine> Node<M> {
         let trail = Trail::new(environment, &config.work_dir, config.limits.trail_bytes);
         let state = StateMachine::<M>::open(environment, snapshots.clone(), trail.clone())?;
         let (identity, store) = bootstrap::claim(&log, &snapshots, &config, entry, files).await?;
-        let members = Arc::new(Members::new(store, log.stake(), log.stores()));
+        let members = Arc::new(members(store, &config, &log, &snapshots));
         let (boot, advertise) = ((runtime::random(), M::LEVEL), config.advertise.clone());
         let handshake = Handshake::new(boot, room.clone(), advertise, &identity, members.clone());
         let handshake = Arc::new(handshake);
@@ -196,19 +198,13 @@ impl<M: Machine> Node<M> {
             parts.serving(&config, &shared, failover.clone(), fatal, closing.clone())
         };
         let (auditor, repair) = parts.auditing(&config, &leadership);
+        let dismissal = parts.dismissal(&config, environment, &leadership);
         let (registry, watchdog) = (parts.registry(), parts.watchdog(&config, &shared));
+        let upkeep = parts.upkeep(&config, environment, closing.clone());
         let quorum_loss = parts.quorum_loss(&config);
         let Parts { timing, raft, log, snapshots, state, handshake, members, .. } = parts;
         let Parts { audited, room, partial, trail, dialer, .. } = parts;
         let finisher = Finisher { raft: raft.clone(), changing: shared.changing.clone() };
-        let upkeep = Upkeep {
-            raft: raft.clone(),
-            log: log.clone(),
-            snapshots: snapshots.clone(),
-            limits: config.limits.clone(),
-            fatal: environment.fatal.clone(),
-            closing: closing.clone(),
-        };
         let supervisor = Supervisor { closing: closing.clone(), fatal: environment.fatal.clone() };
         let tasks = vec![
             supervisor.spawn("peer listener", serving),
@@ -217,6 +213,7 @@ impl<M: Machine> Node<M> {
             supervisor.spawn_endless("upkeep", upkeep.run()),
             supervisor.spawn_endless("members", registry.run()),
             supervisor.spawn_endless("membership", finisher.run()),
+            supervisor.spawn_endless("dismissal", dismissal.run()),
             supervisor.spawn_endless("watchdog", watchdog.run()),
             supervisor.spawn_endless("quorum loss", quorum_loss.run()),
             supervisor.spawn_endless("election timer", failover.clone().watch_silence()),
@@ -253,6 +250,21 @@ impl<M: Machine> Node<M> {
             tasks: Mutex::new(tasks),
         })
     }
+}
+
+/// The members as the flags and the directory name them, before the core has started.
+fn members<M: Machine>(
+    store: u64,
+    config: &NodeConfig,
+    log: &LogStore<M>,
+    snapshots: &SnapshotStore,
+) -> Members {
+    let members = Members::new(store, log.stake(), log.stores());
+    members.see_at(config.peers.iter().map(|(id, address)| (id.0, address.clone())));
+    for stored in [log.membership(), snapshots.membership()].iter().flatten() {
+        members.see(stored);
+    }
+    members
 }
 
 /// What has come in of a newer snapshot than the own.
@@ -316,6 +328,41 @@ impl<M: Machine> Parts<M> {
             log: self.log.clone(),
             members: self.members.clone(),
             handshake: self.handshake.clone(),
+        }
+    }
+
+    fn upkeep(
+        &self,
+        config: &NodeConfig,
+        environment: &Environment,
+        closing: CancellationToken,
+    ) -> Upkeep<M> {
+        Upkeep {
+            raft: self.raft.clone(),
+            log: self.log.clone(),
+            snapshots: self.snapshots.clone(),
+            limits: config.limits.clone(),
+            fatal: environment.fatal.clone(),
+            closing,
+        }
+    }
+
+    fn dismissal(
+        &self,
+        config: &NodeConfig,
+        environment: &Environment,
+        leadership: &watch::Receiver<Leadership>,
+    ) -> Dismissal<M> {
+        Dismissal {
+            id: config.id.0,
+            is_initial: !self.is_joining,
+            raft: self.raft.clone(),
+            members: self.members.clone(),
+            handshake: self.handshake.clone(),
+            leadership: leadership.clone(),
+            environment: environment.clone(),
+            work_dir: config.work_dir.clone(),
+            pause: config.election_timeout_max(),
         }
     }
 

@@ -66,6 +66,14 @@ pub enum StartError {
         /// Its owner.
         id: MasterId,
     },
+    /// An earlier process found that the cluster does not count on this directory.
+    #[error("{reason}. If that is a mistake, delete {} and start again", path.display())]
+    Dismissed {
+        /// What it found.
+        reason: String,
+        /// The file that says so.
+        path: PathBuf,
+    },
     /// A recovery broke off.
     #[error("a recovery of {} broke off: do it again with holdfast recover", dir.display())]
     HalfRecovered {
@@ -236,6 +244,17 @@ pub enum FatalError {
     /// The cluster knows this node with another data directory.
     #[error(transparent)]
     Wiped(Wiped),
+    /// The cluster has committed a membership without this node.
+    #[error(
+        "master {id} was removed from the cluster, as master {by} reports. To use this machine \
+         again, start a master with a new --id, an empty --work-dir and --join"
+    )]
+    Removed {
+        /// This node.
+        id: MasterId,
+        /// The member that told it.
+        by: MasterId,
+    },
     /// The consensus core stopped by itself.
     #[error("consensus stopped: {0}")]
     Consensus(String),

@@ -7,12 +7,12 @@
 //! [`membership`], [`config`], [`error`], [`status`], [`leadership`], [`env`] (clock, disk, sockets
 //! and threads as traits, so that a simulation runs the same code), then the inside: `assembly` and
 //! `self_test` and `bootstrap` (how a node starts), `members` and `formation` (whom it may trust),
-//! `supervisor`, `types`, `codec`, `levels`, `database`, the log (`log_store`, `log_writer`,
-//! `journal`, `log_filler`, `log_rows`, `log_files`), `snapshot`, `partial`, `archive` and
-//! `restore` (backups), `offline` and `recover` (a directory that no master has open),
-//! `state_machine`, `trail` (what was applied, on record), `quarantine` and `divergence` (masters
-//! whose states differ), `building`, `reads`, `failover`, `registry`, `upkeep`, `quorum_loss`,
-//! `handover`, `room`, `watchdog`, `network`, and [`runtime`].
+//! `dismissal` (when it is no member any more), `supervisor`, `types`, `codec`, `levels`,
+//! `database`, the log (`log_store`, `log_writer`, `journal`, `log_filler`, `log_rows`,
+//! `log_files`), `snapshot`, `partial`, `archive` and `restore` (backups), `offline` and `recover`
+//! (a directory that no master has open), `state_machine`, `trail` (what was applied, on record),
+//! `quarantine` and `divergence` (masters whose states differ), `building`, `reads`, `failover`,
+//! `registry`, `upkeep`, `quorum_loss`, `handover`, `room`, `watchdog`, `network`, and [`runtime`].
 
 /// What of the consensus library's own lines is worth a reader's time, as a filter of `tracing`:
 /// none. It calls a task an error that still talks to a core which was told to stop, and whatever
@@ -37,6 +37,7 @@ mod bootstrap;
 mod building;
 mod codec;
 mod database;
+mod dismissal;
 mod divergence;
 mod failover;
 mod formation;

@@ -3,7 +3,7 @@
 //! member promised to keep are gone, so nobody may count on it under its old id. Must not know
 //! what is replicated. Next: `formation.rs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::network::{Acknowledged, Confirmations, RoundTrips};
-use crate::types::Membership;
+use crate::types::{Membership, StoredMembership};
 
 /// Nodes and the random numbers of their data directories.
 pub(crate) type Stores = BTreeMap<u64, u64>;
@@ -36,13 +36,16 @@ pub(crate) struct Members {
 struct Known {
     addresses: BTreeMap<u64, String>,
     stores: Stores,
+    committed: Arc<StoredMembership>,
+    /// Every master that this process has heard of, with its addresses; former members too.
+    seen: BTreeSet<(u64, String)>,
 }
 
 impl Members {
     /// `own` is the number of the own directory, `stake` the log's, `stores` what the directory
     /// remembers.
     pub(crate) fn new(own: u64, stake: Arc<AtomicBool>, stores: Stores) -> Self {
-        let known = Mutex::new(Known { addresses: BTreeMap::new(), stores });
+        let known = Mutex::new(Known { stores, ..Known::default() });
         Self { own, stake, known, ..Self::default() }
     }
 
@@ -115,6 +118,37 @@ impl Members {
         self.known.lock().addresses =
             nodes().map(|(node, peer)| (*node, peer.addr.clone())).collect();
         self.adopt(&stores);
+        self.see(membership);
+    }
+
+    pub(crate) fn set_committed(&self, committed: Arc<StoredMembership>) {
+        self.known.lock().committed = committed;
+    }
+
+    /// The last membership that is known here to be committed.
+    pub(crate) fn committed(&self) -> Arc<StoredMembership> {
+        self.known.lock().committed.clone()
+    }
+
+    /// Whether the membership in force has no other node.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.known.lock().addresses.len() <= 1
+    }
+
+    /// Remembers that these are or were masters of this cluster.
+    pub(crate) fn see(&self, membership: &Membership) {
+        self.see_at(membership.nodes().map(|(node, peer)| (*node, peer.addr.clone())));
+    }
+
+    /// The same by id and address; the id 0 stands for an unknown one.
+    pub(crate) fn see_at(&self, masters: impl IntoIterator<Item = (u64, String)>) {
+        self.known.lock().seen.extend(masters);
+    }
+
+    /// The ids of all present and former members that this node knows of.
+    pub(crate) fn ever(&self) -> BTreeSet<u64> {
+        let known = self.known.lock();
+        known.seen.iter().map(|(node, _)| node).chain(known.stores.keys()).copied().collect()
     }
 
     /// Says that there is something to write down.
@@ -130,8 +164,6 @@ impl Members {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use futures::FutureExt;
 
     use super::*;

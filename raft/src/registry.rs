@@ -25,8 +25,9 @@ impl<M: Machine> Registry<M> {
         let mut metrics = self.raft.server_metrics();
         let mut stored = self.log.stores();
         loop {
-            let membership = metrics.borrow_and_update().membership_config.clone();
-            self.members.follow(membership.membership());
+            let now = metrics.borrow_and_update().clone();
+            self.members.follow(now.membership_config.membership());
+            self.members.set_committed(now.committed_membership_config);
             let stores = self.members.stores();
             let written =
                 if stores == stored { Ok(()) } else { self.log.set_stores(&stores).await };

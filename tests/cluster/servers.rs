@@ -178,6 +178,7 @@ async fn changes_that_cannot_be_are_refused_and_change_nothing() {
     for (arguments, code, text) in [
         (vec!["promote", "9"], 1, "Master 9 is not a member (404)"),
         (vec!["remove", "9", "--yes"], 1, "not a member"),
+        (vec!["replace", "9", "2", &second, "--yes"], 1, "Master 9 is not a member (404)"),
         (vec!["add", "2", &nobody], 5, "is a member at"),
         (vec!["add", "9", &second], 5, "is the peer address of master 2"),
         (vec!["add", "9", &nobody], 5, "does not answer at"),

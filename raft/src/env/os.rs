@@ -167,7 +167,8 @@ impl Executor for OsThreads {
 }
 
 /// Ends the process at once, so that its peers see its sockets close and elect another leader:
-/// by an abort, or with status 1 where the operator started it with the wrong directory.
+/// by an abort, with status 1 where the operator started it with the wrong directory, or with
+/// status 0 when it was removed.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AbortProcess;
 
@@ -177,6 +178,11 @@ impl FatalHook for AbortProcess {
             // A mistake of configuration, not of this process.
             tracing::error!("{wiped}");
             std::process::exit(1);
+        }
+        if let FatalError::Removed { .. } = error {
+            // The operator asked for it, and no service manager should start it again.
+            tracing::warn!("{error}");
+            std::process::exit(0);
         }
         if let FatalError::TooNew { .. } = error {
             // Nothing is broken: another program can go on here.

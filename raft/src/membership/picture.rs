@@ -25,6 +25,8 @@ pub(super) struct Picture {
     pub(super) answering: BTreeSet<u64>,
     matched: BTreeMap<u64, Option<LogId>>,
     last_log: Option<u64>,
+    /// Present and former members.
+    ever: BTreeSet<u64>,
 }
 
 impl Picture {
@@ -60,6 +62,7 @@ impl Picture {
             answering,
             matched: if is_leading { matched } else { BTreeMap::new() },
             last_log: metrics.last_log_index,
+            ever: inner.members.ever(),
         }
     }
 
@@ -109,8 +112,10 @@ impl Picture {
         }
     }
 
+    /// Whether a replacement is done already. Not for an `old` that never was a member.
     pub(super) fn is_replaced(&self, old: MasterId, new: MasterId) -> bool {
-        !self.has(old.0) && self.has(new.0) && self.role(new.0) == Role::Voter
+        let has_left = self.ever.contains(&old.0) && !self.has(old.0);
+        has_left && self.has(new.0) && self.role(new.0) == Role::Voter
     }
 
     /// One that votes already takes nobody's place: there would be a voter less.
@@ -197,6 +202,7 @@ mod tests {
         Picture {
             me: 1,
             is_leading: true,
+            ever: (1..=5).collect(),
             membership: Arc::new(StoredMembership::new(at(7), membership)),
             answering: answering.iter().copied().collect(),
             matched: BTreeMap::from([(2, at(500)), (3, at(399)), (4, at(398)), (5, None)]),
@@ -247,5 +253,11 @@ mod tests {
         assert_eq!(picture.expect_free("a9"), Ok(()));
         let stranger = MembershipError::NotAMember { id: MasterId(9) };
         assert_eq!(picture.expect_member(MasterId(9)).unwrap_err(), stranger);
+    }
+
+    #[test]
+    fn only_a_former_member_counts_as_replaced() {
+        let is_replaced = |old| picture(&[1]).is_replaced(MasterId(old), MasterId(3));
+        assert_eq!([2, 5, 9].map(is_replaced), [false, true, false]);
     }
 }

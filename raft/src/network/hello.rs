@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tonic::metadata::{BinaryMetadataKey, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
+use crate::codec;
 use crate::members::Members;
 use crate::room::Room;
 
@@ -81,6 +82,10 @@ pub(crate) struct Handshake {
     logged: Mutex<BTreeSet<String>>,
     /// The peer that knows this node with another data directory, while this one promised nothing.
     disowned: watch::Sender<Option<u64>>,
+    /// Whether this directory founded a cluster by itself, and so without asking anybody.
+    is_lone_founder: bool,
+    /// The peer that calls such a node as a member with another data directory.
+    displaced: watch::Sender<Option<u64>>,
 }
 
 impl Handshake {
@@ -106,6 +111,8 @@ impl Handshake {
             met: Mutex::default(),
             logged: Mutex::default(),
             disowned: watch::Sender::new(None),
+            is_lone_founder: identity.peers.len() == 1 && identity.lineage == 0,
+            displaced: watch::Sender::new(None),
         }
     }
 
@@ -116,6 +123,22 @@ impl Handshake {
     /// Who knows this node with another data directory; only while this one is fresh.
     pub(crate) fn disowned(&self) -> watch::Receiver<Option<u64>> {
         self.disowned.subscribe()
+    }
+
+    /// Waits until a peer shows that this node founded a second cluster in the place of a member
+    /// whose disk was wiped, and returns that peer.
+    pub(crate) async fn displaced(&self) -> u64 {
+        let mut displaced = self.displaced.subscribe();
+        let by = displaced.wait_for(Option::is_some).await.expect("the sender is borrowed here");
+        by.unwrap_or_default()
+    }
+
+    /// Whether the caller counts on this id at this address, with another directory. A node whose
+    /// own cluster has grown holds what others need, and only refuses the caller.
+    fn is_displaced_by(&self, hello: &wire::Hello) -> bool {
+        let is_meant = hello.to == self.node && hello.node != self.node;
+        let is_other = hello.you != 0 && hello.you != self.members.own();
+        self.is_lone_founder && is_meant && is_other && self.members.is_alone()
     }
 
     /// What this process says to `to`; 0 in an answer.
@@ -136,6 +159,7 @@ impl Handshake {
             stake: self.stake().into(),
             you: if to == 0 { 0 } else { self.members.store_of(to) },
             stores: Vec::new(),
+            committed: None,
         }
     }
 
@@ -144,7 +168,8 @@ impl Handshake {
     pub(crate) fn introduction(&self) -> wire::Hello {
         let known = |(node, store)| wire::KnownStore { node, store };
         let stores = self.members.stores().into_iter().map(known).collect();
-        wire::Hello { stores, ..self.hello(0) }
+        let committed = Some(codec::stored_membership_to_wire(&self.members.committed()));
+        wire::Hello { stores, committed, ..self.hello(0) }
     }
 
     fn stake(&self) -> wire::Stake {
@@ -207,6 +232,14 @@ impl Handshake {
             .get_bin(key())
             .and_then(|value| value.to_bytes().ok())
             .and_then(|bytes| wire::Hello::decode(bytes).ok());
+        // Before the cluster ids are compared, which differ. A greeting proves nothing: an
+        // operator may have given another cluster the wrong address.
+        if let Some(hello) = &hello
+            && scope == Scope::Call
+            && self.is_displaced_by(hello)
+        {
+            self.displaced.send_replace(Some(hello.node));
+        }
         let checked = match hello {
             Some(hello) => self.compare(&hello).map(|()| hello),
             None => Err(Mismatch::Missing),

@@ -125,8 +125,13 @@ impl Cluster {
     }
 
     pub(crate) async fn try_start_node(&mut self, id: u64) -> Result<(), StartError> {
+        self.try_start_with(self.config(id)).await
+    }
+
+    pub(crate) async fn try_start_with(&mut self, config: NodeConfig) -> Result<(), StartError> {
+        let id = config.id.0;
         let (runtime, environment) = (runtime(), self.environment(id));
-        let starting = runtime.spawn(Node::start_in(self.config(id), environment));
+        let starting = runtime.spawn(Node::start_in(config, environment));
         let started = starting.await.unwrap();
         self.keep(id, started, runtime)
     }

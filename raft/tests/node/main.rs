@@ -4,6 +4,7 @@
 
 mod backups;
 mod cluster;
+mod dismissal;
 mod divergence;
 mod failover;
 mod faults;
