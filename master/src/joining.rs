@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raft::Node;
 use reqwest::header::LOCATION;
-use reqwest::{Client, StatusCode, redirect};
+use reqwest::{Client, RequestBuilder, StatusCode, redirect};
 use serde_json::{Value, json};
 
 use crate::config::{Config, Join};
@@ -34,7 +34,18 @@ pub(crate) async fn ask(node: Node<Replica>, join: Join, config: &Config) {
     let client = client.build().expect("its certificates were checked before");
     let mut pause = PAUSE;
     let mut told = None;
-    while !is_member() {
+    loop {
+        // The leader calls this master while it adds it, and TLS lets only known masters in.
+        if config.identities.peer.is_some() {
+            node.expect_calls_from([join.address.to_string()]);
+            match peer_addresses(&client, &join).await {
+                Ok(addresses) => node.expect_calls_from(addresses),
+                Err(error) => tracing::debug!(%error, "the members were not listed"),
+            }
+        }
+        if is_member() {
+            return;
+        }
         match attempt(&client, &join, &json!({"id": id.0, "peer": peer})).await {
             Ok(()) => {
                 tracing::info!(%id, peer, cluster = %join, "the cluster has added this master");
@@ -55,10 +66,7 @@ async fn attempt(client: &Client, join: &Join, body: &Value) -> Result<(), Strin
     let mut url = format!("{join}/api/v1/servers/add");
     let scheme = if join.is_secure == Some(true) { "https" } else { "http" };
     for _ in 0..=REDIRECTS_MAX {
-        let mut request = client.post(&url).json(body);
-        if let Some((principal, secret)) = &join.credential {
-            request = request.basic_auth(principal, Some(secret));
-        }
+        let request = signed(client.post(&url).json(body), join);
         let answer = request.send().await.map_err(|error| chain(&error))?;
         let location = answer.headers().get(LOCATION).and_then(|value| value.to_str().ok());
         match (answer.status(), location) {
@@ -73,6 +81,21 @@ async fn attempt(client: &Client, join: &Join, body: &Value) -> Result<(), Strin
         }
     }
     Err("too many redirects".to_owned())
+}
+
+/// The peer addresses of the members, as the master of `--join` knows them.
+async fn peer_addresses(client: &Client, join: &Join) -> reqwest::Result<Vec<String>> {
+    let request = signed(client.get(format!("{join}/api/v1/server")), join);
+    let server: Value = request.send().await?.error_for_status()?.json().await?;
+    let members = server["members"].as_array().into_iter().flatten();
+    Ok(members.filter_map(|member| member["peer"].as_str().map(str::to_owned)).collect())
+}
+
+fn signed(request: RequestBuilder, join: &Join) -> RequestBuilder {
+    match &join.credential {
+        Some((principal, secret)) => request.basic_auth(principal, Some(secret)),
+        None => request,
+    }
 }
 
 /// An error with all that is below it, in one line.

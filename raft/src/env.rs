@@ -53,6 +53,9 @@ pub trait Network: Send + Sync + 'static {
     }
 }
 
+/// Gives the peer addresses (`host:port`) of the masters.
+pub type Addresses = dyn Fn() -> Vec<String> + Send + Sync;
+
 /// Accepts byte streams.
 pub trait Listener: Send + Sync + 'static {
     /// Waits for the next peer. Sockets come without delay of small writes: with it an answer
@@ -61,6 +64,17 @@ pub trait Listener: Send + Sync + 'static {
     /// # Errors
     /// Whatever the system says; the caller goes on accepting.
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Socket>>>;
+    /// As [`Self::accept`]. A listener that authenticates its peers passes over those whose
+    /// certificate is for the host of none of the addresses that `known` gives at that moment.
+    ///
+    /// # Errors
+    /// As [`Self::accept`].
+    fn accept_known<'a>(
+        &'a self,
+        _known: &'a Addresses,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Socket>>> {
+        self.accept()
+    }
     /// The bound address.
     ///
     /// # Errors

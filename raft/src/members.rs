@@ -145,6 +145,12 @@ impl Members {
         self.known.lock().seen.extend(masters);
     }
 
+    /// The addresses of all masters that this process has heard of. Removed ones are among them,
+    /// so that they can ask and learn of their removal.
+    pub(crate) fn seen_addresses(&self) -> Vec<String> {
+        self.known.lock().seen.iter().map(|(_, address)| address.clone()).collect()
+    }
+
     /// The ids of all present and former members that this node knows of.
     pub(crate) fn ever(&self) -> BTreeSet<u64> {
         let known = self.known.lock();

@@ -104,6 +104,12 @@ impl<M: Machine> Node<M> {
         members.collect()
     }
 
+    /// Lets masters at these addresses (`host:port`) call this node, where their certificates are
+    /// checked. For a node that waits to be added, and knows no member yet.
+    pub fn expect_calls_from(&self, addresses: impl IntoIterator<Item = String>) {
+        self.inner.members.see_at(addresses.into_iter().map(|address| (0, address)));
+    }
+
     /// Adds a node as a learner. It must run (see [`Node::join`]) and answer at `address`; its
     /// data directory is remembered as this member's for ever. Again for a member: no change.
     ///

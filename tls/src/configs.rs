@@ -15,12 +15,12 @@ use crate::files::{Files, Identity, LoadError, Part};
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Whether who connects must show a certificate, where an authority is named for it.
+/// Whether who connects must show a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clients {
-    /// Everybody.
+    /// Everybody. Without a named authority, our own certificate file is the authority.
     MustShow,
-    /// Nobody; one that is shown must be right.
+    /// Nobody. With a named authority one is asked for, and one that is shown must be right.
     MayShow,
 }
 
@@ -54,8 +54,8 @@ impl Configs {
             }
         };
         let asks = match (&authorities, clients) {
-            (None, _) => None,
-            (Some(_), Clients::MustShow) => Some(judge()),
+            (None, Clients::MayShow) => None,
+            (_, Clients::MustShow) => Some(judge()),
             (Some(_), Clients::MayShow) => Some(judge().allow_unauthenticated()),
         };
         let server = identity.as_ref().map(|own| server(files, own, asks)).transpose()?;

@@ -18,7 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
+use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, InvalidMessage};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -77,6 +79,22 @@ impl Tls {
         let shaken = timeout(HANDSHAKE_TIME_MAX, self.shake(stream)).await;
         let shaken = shaken.unwrap_or_else(|elapsed| Err(elapsed.into()));
         shaken.inspect_err(|error| self.0.refusals.tell(peer, error)).ok()
+    }
+
+    /// Whether `peer` has shown a certificate that is valid for one of `hosts`. If not, the log is
+    /// told as by [`Self::accept`].
+    #[must_use]
+    pub fn admits(&self, stream: &Stream, peer: SocketAddr, hosts: &[&str]) -> bool {
+        let shown = stream.certificate().and_then(|it| ParsedCertificate::try_from(it).ok());
+        let mut names = hosts.iter().filter_map(|host| ServerName::try_from(*host).ok());
+        let is_named =
+            shown.is_some_and(|it| names.any(|name| verify_server_name(&it, &name).is_ok()));
+        if !is_named {
+            let hosts = hosts.join(", ");
+            let reason = format!("its certificate is for none of the known peers ({hosts})");
+            self.0.refusals.tell_why(peer, &reason);
+        }
+        is_named
     }
 
     async fn shake(&self, mut stream: TcpStream) -> io::Result<Stream> {

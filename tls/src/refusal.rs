@@ -111,6 +111,13 @@ impl Refusals {
         }
     }
 
+    /// The same for a connection that is refused after its handshake.
+    pub(crate) fn tell_why(&self, peer: SocketAddr, reason: &str) {
+        if self.is_due(peer.ip()) {
+            tracing::warn!(%peer, reason, "a connection was refused");
+        }
+    }
+
     fn is_due(&self, address: IpAddr) -> bool {
         let (now, mut told) = (Instant::now(), self.0.lock());
         if told.len() >= ADDRESSES_MAX {

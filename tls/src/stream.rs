@@ -6,6 +6,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{client, server};
@@ -56,10 +57,15 @@ impl Stream {
     /// Whether the other side has shown a certificate that we trust.
     #[must_use]
     pub fn is_certified(&self) -> bool {
+        self.certificate().is_some()
+    }
+
+    /// The verified certificate of the other side.
+    pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
         match &self.0 {
-            Kind::Plain(_) => false,
-            Kind::Accepted(stream) => stream.get_ref().1.peer_certificates().is_some(),
-            Kind::Connected(stream) => stream.get_ref().1.peer_certificates().is_some(),
+            Kind::Plain(_) => None,
+            Kind::Accepted(stream) => stream.get_ref().1.peer_certificates()?.first(),
+            Kind::Connected(stream) => stream.get_ref().1.peer_certificates()?.first(),
         }
     }
 

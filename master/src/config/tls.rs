@@ -25,13 +25,14 @@ pub struct TlsFlags {
     #[arg(long, num_args = 0..=1, require_equals = true, requires_if("true", "tls_cert"))]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub zk_tls: bool,
-    /// Certificate of this master among its peers: with it masters speak TLS to each other
+    /// Certificate of this master among its peers: with it masters speak TLS to each other, and
+    /// every peer must show a certificate for the host of a master
     #[arg(long, value_name = "FILE")]
     pub peer_tls_cert: Option<String>,
     /// Key of that certificate
     #[arg(long, value_name = "FILE")]
     pub peer_tls_key: Option<String>,
-    /// Authority of the peers' certificates: with it every peer must show one
+    /// Authority of the peers' certificates [default: the file of --peer-tls-cert]
     #[arg(long, value_name = "FILE")]
     pub peer_tls_ca: Option<String>,
 }

@@ -6,13 +6,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tls::{Parked, Tls};
+use tls::{Parked, Stream, Tls};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-use super::{BoxFuture, Listener, Network, Socket};
+use super::{Addresses, BoxFuture, Listener, Network, Socket};
 
 /// Connections that are ready and not taken yet.
 const READY_MAX: usize = 64;
@@ -20,6 +20,9 @@ const READY_MAX: usize = 64;
 const HANDSHAKES_MAX: usize = 256;
 /// Pause after a failed accept: a process out of descriptors would spin otherwise.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// A connection after its handshake, and where it comes from.
+type Ready = (Parked, SocketAddr);
 
 /// TCP of the operating system, with TLS.
 #[derive(Debug, Clone)]
@@ -45,9 +48,9 @@ impl Network for TlsNetwork {
             let local_address = listener.local_addr()?;
             let (ready, accepted) = mpsc::channel(READY_MAX);
             let mut accepting = JoinSet::new();
-            accepting.spawn_on(accept(listener, tls, ready), &self.threads);
+            accepting.spawn_on(accept(listener, tls.clone(), ready), &self.threads);
             let accepted = Mutex::new(accepted);
-            let listener = TlsListener { accepted, local_address, _accepting: accepting };
+            let listener = TlsListener { tls, accepted, local_address, _accepting: accepting };
             Ok(Box::new(listener) as Box<dyn Listener>)
         })
     }
@@ -80,7 +83,7 @@ async fn elsewhere<T: Send + 'static>(
     }
 }
 
-async fn accept(listener: TcpListener, tls: Tls, ready: mpsc::Sender<Parked>) {
+async fn accept(listener: TcpListener, tls: Tls, ready: mpsc::Sender<Ready>) {
     let mut handshakes = JoinSet::new();
     loop {
         // Each arm may be dropped: accepting and joining lose nothing when they are.
@@ -100,7 +103,7 @@ async fn accept(listener: TcpListener, tls: Tls, ready: mpsc::Sender<Parked>) {
     }
 }
 
-async fn shake(stream: TcpStream, peer: SocketAddr, tls: Tls, ready: mpsc::Sender<Parked>) {
+async fn shake(stream: TcpStream, peer: SocketAddr, tls: Tls, ready: mpsc::Sender<Ready>) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%peer, %error, "no TCP_NODELAY");
     }
@@ -108,24 +111,46 @@ async fn shake(stream: TcpStream, peer: SocketAddr, tls: Tls, ready: mpsc::Sende
     let Some(stream) = tls.accept(stream, peer).await else { return };
     match stream.park() {
         // Nobody takes it any more when the node stops.
-        Ok(parked) => drop(ready.send(parked).await),
+        Ok(parked) => drop(ready.send((parked, peer)).await),
         Err(error) => tracing::debug!(%peer, %error, "connection lost"),
     }
 }
 
 struct TlsListener {
-    accepted: Mutex<mpsc::Receiver<Parked>>,
+    tls: Tls,
+    accepted: Mutex<mpsc::Receiver<Ready>>,
     local_address: SocketAddr,
     /// Ends with the listener.
     _accepting: JoinSet<()>,
 }
 
+impl TlsListener {
+    async fn next(&self) -> io::Result<(Stream, SocketAddr)> {
+        let accepted = self.accepted.lock().await.recv().await;
+        let (parked, peer) = accepted.ok_or(io::ErrorKind::NotConnected)?;
+        Ok((parked.unpark()?, peer))
+    }
+}
+
 impl Listener for TlsListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Socket>>> {
+        Box::pin(async move { Ok(Box::new(self.next().await?.0) as Box<dyn Socket>) })
+    }
+    fn accept_known<'a>(
+        &'a self,
+        known: &'a Addresses,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Socket>>> {
         Box::pin(async move {
-            let accepted = self.accepted.lock().await.recv().await;
-            let stream = accepted.ok_or(io::ErrorKind::NotConnected)?.unpark()?;
-            Ok(Box::new(stream) as Box<dyn Socket>)
+            loop {
+                let (stream, peer) = self.next().await?;
+                let addresses = known();
+                let mut hosts: Vec<&str> = addresses.iter().map(|it| ::tls::host(it)).collect();
+                hosts.sort_unstable();
+                hosts.dedup();
+                if self.tls.admits(&stream, peer, &hosts) {
+                    return Ok(Box::new(stream) as Box<dyn Socket>);
+                }
+            }
         })
     }
     fn local_address(&self) -> io::Result<SocketAddr> {

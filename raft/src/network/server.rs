@@ -69,7 +69,7 @@ pub(crate) async fn serve<M: Machine>(
     message_bytes: usize,
     closing: CancellationToken,
 ) {
-    let lines = service.failover.lines.clone();
+    let (members, lines) = (service.members.clone(), service.failover.lines.clone());
     let service = RaftServiceServer::new(service)
         .max_decoding_message_size(message_bytes)
         .max_encoding_message_size(message_bytes);
@@ -80,7 +80,7 @@ pub(crate) async fn serve<M: Machine>(
         .initial_connection_window_size(CONNECTION_WINDOW)
         .add_service(service)
         .serve_with_incoming_shutdown(
-            incoming(listener, lines, closing.clone()),
+            incoming(listener, members, lines, closing.clone()),
             closing.cancelled_owned(),
         )
         .await;

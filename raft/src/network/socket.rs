@@ -15,6 +15,7 @@ use tonic::transport::server::Connected;
 
 use crate::env::{Listener, Socket};
 use crate::failover::{Line, Lines};
+use crate::members::Members;
 
 /// Pause after a failed accept: a process out of descriptors would spin otherwise.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -22,15 +23,18 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Accepts until the caller drops the stream. An error is no reason to stop listening.
 pub(super) fn incoming(
     listener: Box<dyn Listener>,
+    members: Arc<Members>,
     lines: Arc<Lines>,
     closing: CancellationToken,
 ) -> impl Stream<Item = Result<PeerSocket, Infallible>> {
-    stream::unfold((listener, lines, closing), |(listener, lines, closing)| async move {
+    let known = move || members.seen_addresses();
+    let state = (listener, known, lines, closing);
+    stream::unfold(state, |(listener, known, lines, closing)| async move {
         loop {
-            match listener.accept().await {
+            match listener.accept_known(&known).await {
                 Ok(socket) => {
                     let peer = PeerSocket::new(socket, lines.accept(), closing.clone());
-                    return Some((Ok(peer), (listener, lines, closing)));
+                    return Some((Ok(peer), (listener, known, lines, closing)));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "a peer connection was not accepted");

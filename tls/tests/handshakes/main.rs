@@ -88,6 +88,24 @@ async fn who_gets_in_and_who_is_told_why_not() {
 }
 
 #[tokio::test]
+async fn without_an_authority_the_own_certificate_file_decides_who_gets_in() {
+    let dir = TempDir::new().unwrap();
+    let (ours, foreign) = (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "alien"));
+    let pair = ours.issue(dir.path(), "master", Age::Fresh);
+    let chain = [&pair.cert, &ours.ca].map(|path| std::fs::read(path).unwrap());
+    std::fs::write(&pair.cert, chain.concat()).unwrap();
+    let master = load(Some(&pair), None, Clients::MustShow);
+    assert_eq!(outcome(&master, &master).await, "known");
+    let strange = foreign.issue(dir.path(), "strange", Age::Fresh);
+    for (pair, expected) in [
+        (None, "the other side wants a certificate of ours"),
+        (Some(&strange), "the other side does not know the authority of our certificate"),
+    ] {
+        assert_eq!(outcome(&master, &load(pair, Some(&ours), Clients::MayShow)).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn renewed_files_count_for_new_connections_and_old_ones_live_on() {
     let dir = TempDir::new().unwrap();
     let ours = Authority::new(dir.path(), "ours");
