@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use self::finding::{Finding, Master, Picture, Weight};
 use super::client::Client;
 use super::output::{Output, print, print_data};
-use super::table;
+use super::{escape, table};
 use crate::exit::Failure;
 
 /// How often each master is asked: the first time a connection has to be made, too.
@@ -173,7 +173,8 @@ fn text(finding: &Finding) -> String {
         Weight::Wrong => "wrong: ",
         Weight::Note => "note:  ",
     };
-    format!("{}{}", wrapped(begin, &finding.what), wrapped("       ", &finding.advice))
+    let (what, advice) = (escape::line(&finding.what), escape::line(&finding.advice));
+    format!("{}{}", wrapped(begin, &what), wrapped("       ", &advice))
 }
 
 /// Lines that fit a terminal; the further ones begin below the text of the first.
