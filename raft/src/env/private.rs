@@ -37,7 +37,8 @@ pub(super) fn restrict(dir: &Path) -> io::Result<()> {
 /// Only the owner may, and a volume of a container often belongs to another user.
 fn set_mode(path: &Path, mode: u32) {
     if let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode)) {
-        tracing::warn!(%error, "cannot close {} to other users: set its mode to {mode:o}", path.display());
+        let path = path.display();
+        tracing::warn!(%error, "cannot close {path} to other users: set its mode to {mode:o}");
     }
 }
 

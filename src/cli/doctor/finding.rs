@@ -378,7 +378,8 @@ mod tests {
         let slow = |seconds: f64| {
             move |picture: &mut Picture| {
                 let members = json!([{"id": 1, "round_trip_seconds": 0.001},
-                    {"id": 2, "round_trip_seconds": null}, {"id": 3, "round_trip_seconds": seconds}]);
+                    {"id": 2, "round_trip_seconds": null},
+                    {"id": 3, "round_trip_seconds": seconds}]);
                 with(picture, "members", members);
             }
         };
