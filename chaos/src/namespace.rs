@@ -182,8 +182,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let namespace = match Namespace::with_small_disk(folder.path(), 256) {
             Ok(namespace) => namespace,
-            // Not every machine gives namespaces; the drill says so too.
-            Err(_) => return,
+            Err(error) => return test_support::skip(format!("needs a mount namespace: {error:#}")),
         };
         let ballast = namespace.path(folder.path()).join("ballast");
         fill(&ballast, Space::Entries).unwrap();
