@@ -130,12 +130,20 @@ async fn volume_that_a_rolled_back_master_lost_can_be_adopted() {
     disk::copy(&dir, &copy).unwrap();
     dev.cluster.start(MASTER).unwrap();
     let file = volume_with_data(&dev, "v1").await;
+    // One more election, so that the old copy is behind the agent's term as well.
+    kill(&dev, MASTER).await;
+    dev.cluster.start(MASTER).unwrap();
+    agent_entry(&dev, "the agent", |entry| entry["connected"] == true).await;
     let term = dev.read("/api/v1/server").await["term"].as_u64();
     kill(&dev, MASTER).await;
     disk::remove(&dir).unwrap();
     fs::rename(&copy, &dir).unwrap();
     dev.cluster.start(MASTER).unwrap();
-    assert_eq!(dev.read("/api/v1/server").await["term"].as_u64(), term);
+    logged(dev.cluster.log(MASTER), "restart the leader until the term is").await;
+    while dev.read("/api/v1/server").await["term"].as_u64() < term {
+        kill(&dev, MASTER).await;
+        dev.cluster.start(MASTER).unwrap();
+    }
     follow_the_advice(&dev, &file).await;
 }
 
@@ -151,6 +159,40 @@ async fn advice_for_an_agent_on_an_old_checkpoint_keeps_its_volume() {
     fs::copy(&copy, &checkpoint).unwrap();
     dev.cluster.start(AGENT).unwrap();
     follow_the_advice(&dev, &file).await;
+}
+
+/// A cluster whose agent is back on a checkpoint from before `count` reservations of `label_bytes`.
+async fn regressed_by(count: usize, label_bytes: usize) -> Dev {
+    let mut dev = Dev::start(1, 1);
+    let (checkpoint, copy) = (dev.work_dir(0).join("meta/agent.redb"), dev.dir().join("old.redb"));
+    kill(&dev, AGENT).await;
+    fs::copy(&checkpoint, &copy).unwrap();
+    dev.cluster.start(AGENT).unwrap();
+    let labelled = |number| {
+        let mut resource = reserved("mem", 1.0);
+        let label = json!({"key": "n", "value": format!("{number:0label_bytes$}")});
+        resource["reservations"][0]["labels"] = json!({"labels": [label]});
+        resource
+    };
+    let all: Vec<Value> = (0..count).map(labelled).collect();
+    dev.call(0, "RESERVE_RESOURCES", &all).await.expect("reserve", 202, "");
+    kill(&dev, AGENT).await;
+    fs::copy(&copy, &checkpoint).unwrap();
+    dev.cluster.start(AGENT).unwrap();
+    agent_entry(&dev, "the differences", |entry| entry["discrepancy"]["digest"].is_string()).await;
+    dev
+}
+
+#[tokio::test]
+async fn keep_recreates_hundreds_of_objects_or_refuses_and_forgets_none() {
+    for (count, label_bytes, is_kept) in [(300, 1, true), (120, 4_000, false)] {
+        let dev = regressed_by(count, label_bytes).await;
+        let output = cli(&dev, &["agent", "reconcile", "S0", "--keep", "--wait"]);
+        assert_eq!(output.status.success(), is_kept, "{}", errors(&output));
+        assert_eq!(errors(&output).contains("too many objects differ"), !is_kept);
+        let reservations = dev.read("/api/v1/reservations").await;
+        assert_eq!(reservations.as_array().unwrap().len(), count);
+    }
 }
 
 #[tokio::test]

@@ -19,9 +19,13 @@ use crate::auth::Viewer;
 use crate::leader::Consistency;
 use crate::state::agents::Agent;
 use crate::state::command::{CommandKind, Standing};
-use crate::state::limits::DIVERGING_OBJECTS_MAX;
 use crate::state::reconcile::{Choice, Difference, Held, ReconcileRefusal};
 use crate::state::rejection::Rejection;
+
+/// Only the round that settles the last difference can give orders. An object that an earlier round
+/// was to recreate would be forgotten instead.
+const TOO_MANY_TO_RECREATE: &str = "too many objects differ to recreate them: put back the newer \
+    disk of the side that was restored; --accept would forget them, and leave their files in place";
 
 /// What differs, as `/api/v1/agents` shows it.
 #[derive(Serialize)]
@@ -54,8 +58,14 @@ pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepa
         return None;
     }
     let difference = agent.status.difference();
+    let is_cut = difference.as_ref().is_some_and(|found| agent.differs_beyond(found));
     let next_step = match &difference {
         None => "wait until the agent is connected: it is asked what it holds".to_owned(),
+        Some(found)
+            if is_cut && found.missing.iter().any(|it| keeps(found, standing, it, true)) =>
+        {
+            TOO_MANY_TO_RECREATE.to_owned()
+        }
         Some(found) => {
             let drops_nothing = !found.missing.iter().any(|it| keeps(found, standing, it, true));
             let flag = if drops_nothing { "--accept" } else { "--keep" };
@@ -86,7 +96,7 @@ pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepa
         digest: difference.as_ref().map(|found| digest(found.held)),
         foreign: objects("foreign", foreign, |_| "--adopt: the masters record it as it is"),
         missing: objects("missing", missing, missing_options),
-        is_cut: foreign.len().max(missing.len()) >= DIVERGING_OBJECTS_MAX,
+        is_cut,
         next_step,
     })
 }
@@ -203,7 +213,10 @@ pub(super) async fn call(
     incoming.asks_for(&kind);
     permitted(app, incoming, &choices)?;
     let mut answer = Answer::new(&agent_id, &choices, &app.viewer(incoming));
-    answer.is_cut = difference.foreign.len().max(difference.missing.len()) >= DIVERGING_OBJECTS_MAX;
+    answer.is_cut = agent.differs_beyond(&difference);
+    if answer.is_cut && choices.iter().any(|choice| matches!(choice, Choice::Recreate(_))) {
+        return Err(Failure::bad_request(TOO_MANY_TO_RECREATE));
+    }
     if options.earnest == Earnest::DryRun {
         answer.dry_run = true;
         if let Err(rejection) = view.state.try_reconcile(&agent_id, held, &choices) {

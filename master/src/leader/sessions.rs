@@ -112,8 +112,8 @@ struct Live {
     /// Pings sent. The agent answers each with one pong, in order.
     pings: u64,
     pongs: u64,
-    /// The open check whether this agent still runs, since another process claims to be it.
-    probe: Option<Box<Probe>>,
+    /// Checks whether this agent still runs: one for each other process that claims to be it.
+    probes: Vec<Probe>,
 }
 
 impl Sessions {

@@ -27,4 +27,7 @@ pub const QUICK_DIGESTS: u32 = 9;
 /// - Removed frameworks with an issued id leave no tombstone (`frameworks/removal.rs`).
 /// - An expired lease is marked, and an ACCEPT of its resources is void (`tenure/leases.rs`).
 /// - Reservations on unreachable and unregistered agents count against quota (`quota.rs`).
+/// - An agent that is ahead of the log is admitted as diverged, and the alarm about its differences
+///   names only the first few (`reconcile.rs`).
+/// - Agents are bound to principals (`agent_principal.rs`).
 pub const HARDENING: u32 = 10;

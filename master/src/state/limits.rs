@@ -36,8 +36,11 @@ pub const KEYS_EXPIRED_AT_ONCE_MAX: usize = 1_024;
 pub const ALARMS_MAX: usize = 100;
 /// Operations, and volumes, that a refusal names as standing in the way.
 pub const BLOCKING_OBJECTS_MAX: usize = 16;
-/// Objects that the record of a difference names, per side.
-pub const DIVERGING_OBJECTS_MAX: usize = 256;
+/// Objects in each list of an agent's differences. Recreating one takes up to two orders, and all
+/// of them must fit among the agent's pending orders.
+pub const DIVERGING_OBJECTS_MAX: usize = 2_000;
+/// Encoded size at which such a list ends. Both lists must fit into one log entry.
+pub const DIVERGING_BYTES_MAX: u64 = 320 << 10;
 /// Bytes of one encoded command, so that it fits an entry and its record a snapshot chunk.
 pub const COMMAND_BYTES_MAX: u64 = 768 << 10;
 /// Bytes of the access control lists.

@@ -15,8 +15,8 @@ use resources::text::Text;
 use resources::time::Timestamp;
 
 use super::super::event::{Action, Origin, Proposal, SessionId};
-use super::Sessions;
 use super::turns::Turn;
+use super::{Live, Sessions};
 use crate::state::State;
 use crate::state::command::Standing;
 
@@ -24,6 +24,8 @@ use crate::state::command::Standing;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long the connected agent has to answer before an equally intact newcomer replaces it.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Newcomers that are checked at once for one work directory. Others wait their turn.
+const PROBES_MAX: usize = 64;
 
 /// The agent that registered on a session.
 #[derive(Debug)]
@@ -56,8 +58,11 @@ pub(super) struct Probe {
 /// What is wrong with one copy of a work directory. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Damage {
-    unavailable_volumes: usize,
+    /// As on a copy of the checkpoint without the data.
+    lacks_every_volume: bool,
+    /// Ranks above the next field: an old copy does not even know which volumes it lacks.
     is_outdated: bool,
+    unavailable_volumes: usize,
 }
 
 impl Peer {
@@ -75,6 +80,21 @@ impl Peer {
             applied_seq: registration.applied_seq,
             unavailable_volumes: registration.unavailable.len(),
         }
+    }
+}
+
+impl Live {
+    /// Pings this agent on behalf of a newcomer, unless too many checks are open.
+    fn start_probe(&mut self, id: SessionId, newcomer: &Peer, now: Timestamp) -> Option<Action> {
+        if self.probes.len() >= PROBES_MAX {
+            self.probes.retain(|probe| now.since(probe.sent_at) < PROBE_TIMEOUT);
+        }
+        (self.probes.len() < PROBES_MAX).then(|| {
+            let ping = self.ping(id, MasterMessage::Ping);
+            let newcomer = newcomer.process.clone();
+            self.probes.push(Probe { newcomer, ping: self.pings, sent_at: now });
+            ping
+        })
     }
 }
 
@@ -101,20 +121,17 @@ impl Sessions {
             // The other registration is not decided yet.
             return ControlFlow::Break(self.ask_to_retry(id, None));
         };
-        let connected = Damage {
-            unavailable_volumes: held.unavailable_volumes,
-            is_outdated: agent.status.standing() == Standing::Regressed,
+        let volumes = agent.total.volumes().count();
+        let damage = |peer: &Peer, is_outdated| Damage {
+            lacks_every_volume: peer.unavailable_volumes >= volumes.max(1),
+            is_outdated,
+            unavailable_volumes: peer.unavailable_volumes,
         };
-        let new = Damage {
-            unavailable_volumes: newcomer.unavailable_volumes,
-            is_outdated: newcomer.applied_seq < agent.confirmed_seq,
-        };
-        let Some(probe) = live.probe.as_ref().filter(|it| it.newcomer == newcomer.process) else {
-            let ping = live.ping(holder, MasterMessage::Ping);
-            let probe =
-                Probe { newcomer: newcomer.process.clone(), ping: live.pings, sent_at: now };
-            live.probe = Some(Box::new(probe));
-            return ControlFlow::Break(self.ask_to_retry(id, Some(ping)));
+        let connected = damage(held, agent.status.standing() == Standing::Regressed);
+        let new = damage(newcomer, newcomer.applied_seq < agent.confirmed_seq);
+        let Some(probe) = live.probes.iter().find(|it| it.newcomer == newcomer.process) else {
+            let ping = live.start_probe(holder, newcomer, now);
+            return ControlFlow::Break(self.ask_to_retry(id, ping));
         };
         if live.pongs < probe.ping {
             // A worse copy never displaces an agent that is merely slow: it waits until the

@@ -102,7 +102,7 @@ mod tests {
             heard_at: now,
             pings: 0,
             pongs: 0,
-            probe: None,
+            probes: Vec::new(),
         };
         sessions.by_id.get_mut(&id).unwrap().standing = Some(standing);
         sessions.pinged.insert((now, id));

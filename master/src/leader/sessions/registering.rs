@@ -93,8 +93,8 @@ impl Sessions {
         }
         let text = format!(
             "an agent has followed term {theirs} and the masters are at term {ours}: they run on \
-             old copies of their disks. Put the newer disks back, or take a backup and restore \
-             it, which lets the agents register"
+             old copies of their disks. Put the newer disks back. Otherwise transfer leadership \
+             or restart the leader until the term is {theirs}: the agent can then be reconciled"
         );
         Some(Action::Propose(Origin::Nobody, Proposal::RaiseAlarm { agent_id: None, text }))
     }
@@ -172,7 +172,7 @@ impl Sessions {
             heard_at: now,
             pings: 0,
             pongs: 0,
-            probe: None,
+            probes: Vec::new(),
         });
         let mut messages = vec![MasterMessage::Welcome {
             agent_id: agent_id.clone(),

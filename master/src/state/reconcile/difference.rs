@@ -9,9 +9,10 @@ use resources::resource::Resource;
 use serde::{Deserialize, Serialize};
 
 use super::super::agents::{Agent, AgentStatus, Divergence, Regression};
+use super::super::codec::encoded_bytes;
 use super::super::command::{Effect, Response};
 use super::super::rejection::{Rejection, list};
-use super::super::{Moment, State, limits};
+use super::super::{Moment, State, level, limits};
 
 /// What an agent held at some time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,6 +131,7 @@ impl State {
             return Ok((Response::Done, Vec::new()));
         }
         agent.status = status;
+        let list = if self.level >= level::HARDENING { abridged } else { list };
         let (foreign, missing) = (list(foreign), list(missing));
         let text = format!("{agent_id}: foreign {foreign}, missing {missing}");
         Ok((Response::Done, self.raise_alarm(now.index, text)))
@@ -137,6 +139,15 @@ impl State {
 }
 
 impl Agent {
+    /// Whether more differs than these lists name, so that settling them takes several rounds.
+    #[must_use]
+    pub fn differs_beyond(&self, difference: &Difference) -> bool {
+        let mut settled = self.confirmed();
+        difference.missing.iter().for_each(|resource| settled.subtract(resource));
+        difference.foreign.iter().for_each(|resource| settled.add(resource));
+        settled.digest() != difference.held.digest
+    }
+
     /// From where it counts its orders after a choice, and the digest of what was accepted, as
     /// long as it may not know.
     #[must_use]
@@ -149,5 +160,22 @@ impl Agent {
 fn without(these: &Resources, those: &Resources) -> Vec<Resource> {
     let mut rest = these.clone();
     rest.subtract_all(those);
-    rest.iter_with_shares().take(limits::DIVERGING_OBJECTS_MAX).cloned().collect()
+    let mut bytes = 0;
+    let fits = |resource: &&Resource| {
+        let has_room = bytes < limits::DIVERGING_BYTES_MAX;
+        bytes += encoded_bytes(resource);
+        has_room
+    };
+    rest.iter_with_shares().take(limits::DIVERGING_OBJECTS_MAX).take_while(fits).cloned().collect()
+}
+
+/// The start of a list, for an alarm.
+fn abridged(resources: &[Resource]) -> String {
+    const NAMED_MAX: usize = 8;
+    match resources.split_at_checked(NAMED_MAX) {
+        Some((named, rest)) if !rest.is_empty() => {
+            format!("{} and {} more", list(named), rest.len())
+        }
+        Some(_) | None => list(resources),
+    }
 }
