@@ -48,7 +48,9 @@ pub use crate::checkpoint::Storage;
 pub use crate::config::{Config, ConfigError, Flags};
 pub use crate::core::event::Attempt;
 pub use crate::disks::Conflict;
-pub use crate::driver::emulated::{Directories, Held, Home, Place, Told, emulate};
+pub use crate::driver::emulated::{
+    Directories, Held, Home, Place, ProcessEvent, Processes, Told, emulate,
+};
 use crate::driver::{Driver, Handle, State};
 use crate::progress::Progress;
 pub use crate::reconfiguration::Difference;

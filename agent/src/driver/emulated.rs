@@ -1,9 +1,10 @@
 //! An agent without processes, for measurements with many of them and for simulations: the same
 //! core and the same session, and a desk that takes every task for running. In a measurement it
 //! also takes every checkpoint for stored and every volume for made; in a simulation both are
-//! kept in `ground.rs`. Next: `session.rs`.
+//! kept in `ground.rs`, and tasks run in `processes.rs`. Next: `session.rs`.
 
 mod ground;
+mod processes;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use resources::time::Timestamp;
 
 use self::ground::Ground;
 pub use self::ground::{Directories, Held, Home};
+use self::processes::Runner;
+pub use self::processes::{ProcessEvent, Processes};
 use super::desk::described;
 use super::handle::Input;
 use super::{Handle, Signal, State, Stream, StreamId};
@@ -85,6 +88,7 @@ pub async fn emulate(
         attributes: config.attributes.clone(),
         resources: config.resources.iter().cloned().collect(),
     };
+    let runner = home.as_ref().map(|home| Runner::new(home.processes.clone()));
     let (core, ground) = match home {
         None => (fresh(&config, info), None),
         Some(home) => {
@@ -92,7 +96,7 @@ pub async fn emulate(
             (core, Some(ground))
         }
     };
-    let desk = Desk::new(core, ground, tell, (state_tx, masters_tx));
+    let desk = Desk { runner, ..Desk::new(core, ground, tell, (state_tx, masters_tx)) };
     let mut over = handle.state();
     let session = async {
         tokio::select! {
@@ -120,6 +124,8 @@ fn fresh(config: &Config, info: AgentInfo) -> Core {
 struct Desk<T> {
     core: Core,
     ground: Option<Ground>,
+    /// Only in a simulation; without it tasks start and end at once.
+    runner: Option<Runner>,
     /// Whether its disk failed: nothing may be told to anybody any more.
     is_dead: bool,
     stream: Option<Stream>,
@@ -144,6 +150,7 @@ impl<T: Fn(Told) + Send> Desk<T> {
         Self {
             core,
             ground,
+            runner: None,
             is_dead: false,
             stream: None,
             is_registered: false,
@@ -160,6 +167,8 @@ impl<T: Fn(Told) + Send> Desk<T> {
         self.step(Event::Started);
         loop {
             let tick = self.core.next_tick().and_then(|at| self.begun.checked_add(at));
+            let end = self.runner.as_ref().and_then(|runner| runner.processes.next_end());
+            let tick = tick.into_iter().chain(end.map(|wait| Instant::now() + wait)).min();
             // Every arm is cancel-safe: the channel loses nothing, time none, and a change of
             // directories is done when its arm is.
             let input = tokio::select! {
@@ -199,7 +208,10 @@ impl<T: Fn(Told) + Send> Desk<T> {
                 self.leave();
                 self.step(Event::Closed);
             }
-            Input::Tick => self.step(Event::Tasks(Vec::new())),
+            Input::Tick => {
+                let news = self.runner.as_mut().map(Runner::news).unwrap_or_default();
+                self.step(Event::Tasks(news));
+            }
             // It has no HTTP server that would ask.
             Input::Received(..)
             | Input::Closed(_)
@@ -228,8 +240,8 @@ impl<T: Fn(Told) + Send> Desk<T> {
     }
 
     fn step(&mut self, event: Event) {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let clock = Clock { elapsed: self.begun.elapsed(), wall: Timestamp::default() + wall };
+        let wall = self.runner.as_ref().map_or_else(wall_time, |runner| runner.processes.now());
+        let clock = Clock { elapsed: self.begun.elapsed(), wall };
         self.next.push_back(Event::Tasks(vec![TaskEvent::Tick(clock)]));
         self.next.push_back(event);
         while let Some(event) = self.next.pop_front() {
@@ -290,7 +302,10 @@ impl<T: Fn(Told) + Send> Desk<T> {
             Action::Left => {
                 self.state.send_replace(State::Left);
             }
-            Action::Run(run) => self.pretend(run),
+            Action::Run(run) => match &mut self.runner {
+                Some(runner) => self.next.push_back(Event::Tasks(runner.run(run))),
+                None => self.pretend(run),
+            },
             Action::Recovered => {
                 self.state.send_replace(State::Ready);
             }
@@ -329,7 +344,8 @@ impl<T: Fn(Told) + Send> Desk<T> {
                 self.accept(&executor, tasks.into_iter().map(|task| task.task_id).collect());
             }
             Run::Kill(name, task_id, _) => {
-                self.say(&name, Said::Status(Box::new(status(task_id, TaskState::Killed))));
+                let killed = status(task_id, TaskState::Killed, wall_time());
+                self.say(&name, Said::Status(Box::new(killed)));
                 self.say(&name, Said::Ended(0));
             }
             Run::ShutDown(name) | Run::Destroy(name) => self.say(&name, Said::Ended(0)),
@@ -341,7 +357,8 @@ impl<T: Fn(Told) + Send> Desk<T> {
     fn accept(&mut self, name: &ExecutorName, task_ids: Vec<TaskId>) {
         self.say(name, Said::Accepted(task_ids.clone()));
         for task_id in task_ids {
-            self.say(name, Said::Status(Box::new(status(task_id, TaskState::Running))));
+            let running = status(task_id, TaskState::Running, wall_time());
+            self.say(name, Said::Status(Box::new(running)));
         }
     }
 
@@ -364,8 +381,11 @@ async fn changed(ground: &mut Option<Ground>) -> Result<Event, String> {
     }
 }
 
-fn status(task_id: TaskId, state: TaskState) -> TaskStatus {
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+fn wall_time() -> Timestamp {
+    Timestamp::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+fn status(task_id: TaskId, state: TaskState, at: Timestamp) -> TaskStatus {
     TaskStatus {
         task_id,
         state,
@@ -375,7 +395,7 @@ fn status(task_id: TaskId, state: TaskState) -> TaskStatus {
         reason: None,
         message: None,
         uuid: None,
-        at: Timestamp::default() + wall,
+        at,
         unreachable_at: None,
         healthy: None,
         data: Opaque::default(),

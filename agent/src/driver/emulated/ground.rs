@@ -15,7 +15,7 @@ use resources::id::{CheckpointId, OperationId, Seq};
 use resources::message::{AgentInfo, Fence};
 use resources::resource::Resource;
 
-use super::Told;
+use super::{Processes, Told};
 use crate::checkpoint::{Checkpoint, Start, Storage, Stored};
 use crate::config::Config;
 use crate::core::Core;
@@ -26,6 +26,7 @@ use crate::recovery;
 /// What a simulation brings along for an agent, so that everything about it follows from a seed.
 pub struct Home {
     pub(super) seed: u64,
+    pub(super) processes: Arc<dyn Processes>,
     checkpoint: Checkpoint,
     stored: Stored,
     directories: Arc<dyn Directories>,
@@ -41,6 +42,7 @@ impl Home {
         seed: u64,
         file: impl Storage,
         directories: Arc<dyn Directories>,
+        processes: Arc<dyn Processes>,
     ) -> Result<Self, String> {
         let fresh = || {
             let name = format!("{:032x}", StdRng::seed_from_u64(seed).random::<u128>());
@@ -48,7 +50,7 @@ impl Home {
         };
         let opened = Checkpoint::open_on(file, fresh).map_err(|failure| failure.to_string())?;
         let (checkpoint, stored) = opened;
-        Ok(Self { seed, checkpoint, stored, directories })
+        Ok(Self { seed, processes, checkpoint, stored, directories })
     }
 }
 
@@ -127,7 +129,7 @@ impl Ground {
         info: AgentInfo,
         config: &Config,
     ) -> Result<(Self, Core), String> {
-        let Home { seed, checkpoint, stored, directories } = home;
+        let Home { seed, checkpoint, stored, directories, .. } = home;
         let total = recovery::lay_over(&stored, &info, Path::new("checkpoint"));
         let total = total.map_err(|error| error.to_string())?;
         let boot_counter = stored.boot_counter + 1;
