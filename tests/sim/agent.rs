@@ -1,5 +1,5 @@
 //! One simulated machine with an agent: its core, its session and its checkpoint are the shipped
-//! ones; its volumes are names in memory, its tasks run at once.
+//! ones; its volumes are names in memory, its tasks run in `processes.rs`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,6 +22,7 @@ use crate::disk::SimDisk;
 use crate::master::public_address;
 use crate::network::{Refusing, SimNetwork};
 use crate::notes::{Notes, Removal};
+use crate::processes::ProcessTable;
 
 /// What each agent has.
 const RESOURCES: &str = "cpus:16;mem:4096;disk:8192";
@@ -37,6 +38,7 @@ pub(crate) struct Machine {
     pub(crate) id: u64,
     pub(crate) disk: SimDisk,
     pub(crate) rooms: Arc<Rooms>,
+    pub(crate) processes: Arc<ProcessTable>,
     pub(crate) refusing: Refusing,
     pub(crate) notes: Arc<Mutex<Notes>>,
 }
@@ -63,7 +65,8 @@ impl Machine {
     /// One life of its agent, which ends with its disk.
     pub(crate) async fn live(self, masters: u64) -> turmoil::Result {
         self.note_survivors();
-        let opened = Home::open(self.rooms.seed(), self.file(), self.rooms.clone());
+        let (rooms, processes) = (self.rooms.clone(), self.processes.clone());
+        let opened = Home::open(self.rooms.seed(), self.file(), rooms, processes);
         let home = match opened {
             Ok(home) => home,
             Err(_) if self.disk.is_off() => return std::future::pending().await,
@@ -142,6 +145,7 @@ impl Storage for Checkpoint {
 pub(crate) struct Rooms {
     id: u64,
     disk: SimDisk,
+    processes: Arc<ProcessTable>,
     notes: Arc<Mutex<Notes>>,
     /// Whether there is no room for some volumes.
     is_short: bool,
@@ -165,14 +169,14 @@ struct Room {
 
 impl Rooms {
     pub(crate) fn new(
-        (id, disk): (u64, SimDisk),
+        (id, disk, processes): (u64, SimDisk, Arc<ProcessTable>),
         notes: Arc<Mutex<Notes>>,
         is_short: bool,
         seed: u64,
     ) -> Self {
         let random = StdRng::seed_from_u64(seed);
         let state = Mutex::new(Directory { random, there: BTreeMap::new(), made: 0 });
-        Self { id, disk, notes, is_short, state }
+        Self { id, disk, processes, notes, is_short, state }
     }
 
     /// A seed for the next life.
@@ -224,6 +228,7 @@ impl Directories for Rooms {
         if state.there.get(&name).is_some_and(|room| Some(room.number) == number)
             && state.there.remove(&name).is_some_and(|room| !room.is_stray)
         {
+            self.processes.expect_unused(&name, "its removal");
             let mut notes = self.notes.lock();
             let after = notes.last_ended(self.id);
             notes.removals.push(Removal { agent: self.id, volume: name, after });

@@ -1,12 +1,13 @@
 //! What must hold: in every moment (`always.rs`), and when everything is quiet again
 //! (`at_rest.rs`). Each promise is a function of its own that says why. Promises about single
-//! agents and answers stand where they are heard of, in `notes.rs` and `operator.rs`.
+//! agents and answers stand where they are heard of, in `notes.rs`, `operator.rs` and
+//! `processes.rs`.
 
 mod always;
 mod at_rest;
 
 pub(crate) use always::Watch;
-pub(crate) use at_rest::{Rest, hold, is_quiet, masters_are_equal};
+pub(crate) use at_rest::{Rest, hold, is_all_free, is_quiet, masters_are_equal};
 
 /// A promise that was broken.
 pub(crate) type Broken = String;

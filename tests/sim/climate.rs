@@ -8,6 +8,9 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng, SeedableRng};
 
+/// The slowest links between masters that the default flags support.
+const ROUND_TRIP_MAX_MS: u64 = 250;
+
 /// How many machines there are of each kind. One more is there to become a master.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Size {
@@ -15,6 +18,7 @@ pub(crate) struct Size {
     pub(crate) masters: u64,
     pub(crate) agents: u64,
     pub(crate) operators: u64,
+    pub(crate) schedulers: u64,
 }
 
 /// One kind of fault. Those of masters mostly meet the leader.
@@ -42,6 +46,11 @@ pub(crate) enum Fault {
     MasterStopped,
     /// What a master says arrives much later.
     MasterLate,
+    /// The leader gets its followers' acknowledgements only after a successor has taken over, and
+    /// in any order.
+    LateAcks,
+    /// Of five masters, one reaches a connected majority only through one of its members.
+    Bridge,
     /// A master's clock jumps.
     ClockJumps,
     /// Connections between masters break, whoever asks whether a leader lives is told anything,
@@ -105,6 +114,15 @@ pub(crate) enum Ambush {
     Proposal,
 }
 
+/// A network under which the cluster must keep serving. It is checked before other faults begin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trial {
+    /// [`Fault::Bridge`] at the leader, with or without load.
+    Bridge { is_idle: bool },
+    /// All links between masters have this round trip time, and keep it while faults last.
+    SlowLinks { round_trip_ms: u64 },
+}
+
 /// The weather of one simulation.
 #[derive(Debug, Clone)]
 pub(crate) struct Climate {
@@ -117,6 +135,7 @@ pub(crate) struct Climate {
     pub(crate) each_ms: Range<u64>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) ambush: Option<Ambush>,
+    pub(crate) trial: Option<Trial>,
     /// Whether agents fail to make some volumes.
     pub(crate) is_short_of_room: bool,
 }
@@ -141,12 +160,14 @@ impl Climate {
                 masters: 3,
                 agents: random.random_range(1..=3),
                 operators: random.random_range(1..=3),
+                schedulers: 0,
             },
             lasts: Duration::from_secs(6),
             every_ms: often..often * 2,
             each_ms: 100..random.random_range(1_000..4_000),
             faults,
             ambush,
+            trial: None,
             is_short_of_room: random.random_bool(0.5) || matches!(ambush, Some(Ambush::Report)),
         };
         // Some faults outlast the time for which a master keeps a caller waiting.
@@ -157,7 +178,34 @@ impl Climate {
             // Few other faults, so that the deaf one lives to answer.
             (climate.ambush, climate.size.operators) = (Some(Ambush::Proposal), 4);
             (climate.lasts, climate.every_ms) = (climate.lasts * 2, 6_000..12_000);
+        } else {
+            climate.vary_network(&mut random);
         }
+        // Two, so that one is waiting for the volume that the other gives up.
+        climate.size.schedulers = if random.random_ratio(1, 3) { 2 } else { 0 };
         climate
+    }
+
+    /// Gives three seeds in eight a network fault that needs a setup of its own.
+    fn vary_network(&mut self, random: &mut StdRng) {
+        match random.random_range(0..8) {
+            0 => {
+                // Each needs a working leader to begin with, so other faults are rare.
+                self.faults.extend([Fault::LateAcks; 16]);
+                self.every_ms = 1_200..1_800;
+            }
+            1 => {
+                self.trial = Some(Trial::Bridge { is_idle: random.random_bool(0.5) });
+                self.faults.extend([Fault::Bridge, Fault::Bridge, Fault::LateAcks]);
+                (self.size.masters, self.lasts) = (5, self.lasts / 2);
+            }
+            2 => {
+                // A third of them at the limit.
+                let round_trip_ms = random.random_range(50..350).min(ROUND_TRIP_MAX_MS);
+                self.trial = Some(Trial::SlowLinks { round_trip_ms });
+                self.lasts /= 2;
+            }
+            _ => {}
+        }
     }
 }

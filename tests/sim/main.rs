@@ -6,15 +6,17 @@
 //! seeds as one likes, `SIM_JOBS=2` two at a time, `SIM_FIRST=5000` others. A seed that fails says
 //! how it is run again, and gets a line in `corpus.txt`.
 //!
-//! Reading order: `climate.rs` (what goes wrong), `world.rs` (the machines and time), `master.rs`,
-//! `agent.rs`, `operator.rs` with `plot.rs` and `wire.rs` (who asks for what), `witness.rs`,
-//! `notes.rs` and `checks.rs` (what must hold), `seeds.rs` (one process each).
+//! Reading order: `climate.rs` (what goes wrong), `world.rs` (the machines and time), `master.rs`
+//! with `acks.rs`, `agent.rs` with `processes.rs`, `operator.rs` with `plot.rs` and `wire.rs`, and
+//! `scheduler.rs` (who asks for what), `witness.rs`, `probe.rs`, `notes.rs` and `checks.rs` (what
+//! must hold), `seeds.rs` (one process each).
 #![allow(
     clippy::unwrap_used,
     clippy::print_stdout,
     reason = "an assumption that fails ends the test, and processes tell each other what they saw"
 )]
 
+mod acks;
 mod agent;
 mod checks;
 mod climate;
@@ -30,9 +32,12 @@ mod network;
 mod notes;
 mod operator;
 mod plot;
+mod probe;
+mod processes;
 #[allow(dead_code, reason = "shared with the simulation of consensus alone")]
 #[path = "../../raft/tests/support/recorder.rs"]
 mod recorder;
+mod scheduler;
 mod seeds;
 mod threads;
 mod wire;

@@ -16,6 +16,7 @@ use raft::{Environment, Limits, StartError};
 use resources::time::Timestamp;
 use tokio::runtime::Handle;
 
+use crate::acks::{Gate, Gated};
 use crate::disk::SimDisk;
 use crate::faulty::{Faults, Faulty};
 use crate::network::{Refusing, SimNetwork};
@@ -45,6 +46,7 @@ pub(crate) struct Machine {
     pub(crate) disk: SimDisk,
     pub(crate) threads: Arc<BusyThreads>,
     pub(crate) faults: Arc<Faults>,
+    pub(crate) acks: Arc<Gate>,
     pub(crate) fatal: Recorder,
     /// Seconds by which its wall clock is wrong.
     pub(crate) skew: Arc<AtomicI64>,
@@ -90,6 +92,7 @@ fn config(id: u64, size: u64) -> master::Config {
         "--work-dir=master",
         "--agent-ping-timeout=1secs",
         "--max-agent-ping-timeouts=3",
+        "--allocation-interval=200ms",
     ]);
     line.flags.into_config().unwrap()
 }
@@ -119,6 +122,7 @@ impl Machine {
             return Ok(());
         }
         let network = SimNetwork { refusing: self.refusing.clone() };
+        let network = Gated { network, gate: self.acks.clone() };
         let network: Arc<dyn Network> = Arc::new(Faulty::new(network, &self.faults));
         let environment = Environment {
             network: network.clone(),
@@ -154,7 +158,7 @@ impl Machine {
 }
 
 /// What a clock shows that is wrong by so many seconds.
-fn wall_time(skew: i64) -> Timestamp {
+pub(crate) fn wall_time(skew: i64) -> Timestamp {
     let now = EPOCH + turmoil::sim_elapsed().unwrap_or_default();
     let skewed = match u64::try_from(skew) {
         Ok(ahead) => now + Duration::from_secs(ahead),

@@ -42,6 +42,8 @@ pub(crate) struct Notes {
     pub(crate) failures: usize,
     /// Who believes to lead just now, if two do.
     pub(crate) rivals: Option<Rivals>,
+    /// Whether the witness has put a question to a deposed leader since this was last cleared.
+    pub(crate) is_deposed_asked: bool,
     /// Operations that operators were promised.
     pub(crate) accepted: BTreeSet<OperationId>,
     /// The first promise that was seen to be broken.

@@ -29,6 +29,8 @@ pub(crate) struct Shared {
     pub(crate) notes: Arc<Mutex<Notes>>,
     /// No operator begins anything new.
     pub(crate) is_over: Arc<AtomicBool>,
+    /// Whether operators and schedulers have yet to begin.
+    pub(crate) is_idle: Arc<AtomicBool>,
     /// Plots that nobody works on any more.
     pub(crate) plots: Arc<Mutex<Vec<Plot>>>,
     /// How many there were at first.
@@ -38,6 +40,21 @@ pub(crate) struct Shared {
     pub(crate) agents: u64,
     /// Whether agents start with old disks: a purge spares the volumes that those miss.
     pub(crate) disks_are_restored: bool,
+}
+
+impl Shared {
+    /// Waits for the end of a trial of the idle cluster.
+    pub(crate) async fn until_load_begins(&self) {
+        while self.is_idle.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// The public address of any master.
+    pub(crate) fn any_master(&self, random: &mut StdRng) -> String {
+        let spare = u64::from(self.has_spare.load(Ordering::Relaxed));
+        public_address(random.random_range(1..=self.masters + spare))
+    }
 }
 
 /// What a call came to.
@@ -93,6 +110,7 @@ impl Operator {
 
     /// Works until it is over, and hands its plots in.
     pub(crate) async fn run(mut self) -> turmoil::Result {
+        self.shared.until_load_begins().await;
         while self.agents.len() < self.agents_wanted()
             && !self.shared.is_over.load(Ordering::Relaxed)
         {
@@ -365,7 +383,6 @@ impl Operator {
     }
 
     fn another(&mut self) -> String {
-        let spare = u64::from(self.shared.has_spare.load(Ordering::Relaxed));
-        public_address(self.random.random_range(1..=self.shared.masters + spare))
+        self.shared.any_master(&mut self.random)
     }
 }

@@ -1,19 +1,24 @@
 //! An operator's side of the public API: one request on one connection, and what it came to. A
 //! real client's HTTP over simulated sockets.
 
+use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
 use hyper::client::conn::http1;
-use hyper::{Method, Request, StatusCode, header};
+use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
+use proto::recordio::Decoder;
 use serde_json::Value;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use turmoil::net::TcpStream;
 
 const OPERATION_ID: &str = "holdfast-operation-id";
+const STREAM_ID: &str = "mesos-stream-id";
 
 /// An answer.
 #[derive(Debug, Clone)]
@@ -55,6 +60,18 @@ pub(crate) struct Ask {
     pub(crate) body: String,
 }
 
+impl Ask {
+    /// A POST without an idempotency key.
+    pub(crate) fn post(path: &str, body: &Value) -> Self {
+        Self { method: Method::POST, path: path.to_owned(), key: None, body: body.to_string() }
+    }
+
+    /// A GET.
+    pub(crate) fn get(path: &str) -> Self {
+        Self { method: Method::GET, path: path.to_owned(), key: None, body: String::new() }
+    }
+}
+
 /// What became of a request: an error before anything was sent is none that may have had an effect.
 pub(crate) enum Sent {
     Answered(Answer),
@@ -64,19 +81,78 @@ pub(crate) enum Sent {
 
 /// Makes a request of a master and waits for the whole answer.
 pub(crate) async fn send(target: &str, ask: &Ask, patience: Duration) -> Sent {
+    send_with(target, ask, None, patience).await
+}
+
+/// The same with the id of a scheduler's stream.
+pub(crate) async fn send_with(
+    target: &str,
+    ask: &Ask,
+    stream_id: Option<&str>,
+    patience: Duration,
+) -> Sent {
     let Ok(Ok(stream)) = timeout(patience, TcpStream::connect(target)).await else {
         return Sent::Withheld;
     };
-    match timeout(patience, exchange(stream, target, ask)).await {
+    let exchange = async {
+        let (response, _connection) = request(stream, target, ask, stream_id).await?;
+        answer(response).await
+    };
+    match timeout(patience, exchange).await {
         Ok(Ok(answer)) => Sent::Answered(answer),
         Ok(Err(_)) | Err(_) => Sent::Unanswered,
     }
 }
 
-async fn exchange(stream: TcpStream, target: &str, ask: &Ask) -> io::Result<Answer> {
-    let (mut sender, connection) =
+/// The event stream of a subscribed scheduler. Dropping it closes the connection.
+pub(crate) struct Events {
+    pub(crate) stream_id: String,
+    body: Incoming,
+    decoder: Decoder,
+    unread: VecDeque<Bytes>,
+    _connection: Connection,
+}
+
+impl Events {
+    /// Sends a SUBSCRIBE. The error is the master's answer, if there was one.
+    pub(crate) async fn open(target: &str, ask: &Ask) -> Result<Self, Option<Answer>> {
+        let stream = TcpStream::connect(target).await.map_err(|_| None)?;
+        let (response, connection) = request(stream, target, ask, None).await.map_err(|_| None)?;
+        let Some(stream_id) = response.headers().get(STREAM_ID) else {
+            return Err(answer(response).await.ok());
+        };
+        Ok(Self {
+            stream_id: stream_id.to_str().unwrap().to_owned(),
+            body: response.into_body(),
+            decoder: Decoder::new(1 << 20),
+            unread: VecDeque::new(),
+            _connection: connection,
+        })
+    }
+
+    /// The next event; none when the stream has ended. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Option<Value> {
+        while self.unread.is_empty() {
+            let bytes = self.body.frame().await?.ok()?.into_data().ok()?;
+            self.unread.extend(self.decoder.push(&bytes).unwrap());
+        }
+        Some(serde_json::from_slice(&self.unread.pop_front()?).unwrap())
+    }
+}
+
+/// The task that drives a connection; dropping it closes the connection.
+type Connection = JoinSet<hyper::Result<()>>;
+
+async fn request(
+    stream: TcpStream,
+    target: &str,
+    ask: &Ask,
+    stream_id: Option<&str>,
+) -> io::Result<(Response<Incoming>, Connection)> {
+    let (mut sender, driver) =
         http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    let connection = tokio::spawn(connection);
+    let mut connection = Connection::new();
+    connection.spawn(driver);
     let mut request = Request::builder()
         .method(ask.method.clone())
         .uri(&ask.path)
@@ -86,12 +162,17 @@ async fn exchange(stream: TcpStream, target: &str, ask: &Ask) -> io::Result<Answ
     if let Some(key) = &ask.key {
         request = request.header("idempotency-key", key);
     }
+    if let Some(stream_id) = stream_id {
+        request = request.header(STREAM_ID, stream_id);
+    }
     let request = request.body(Full::new(Bytes::from(ask.body.clone())));
     let request = request.map_err(io::Error::other)?;
-    let response = sender.send_request(request).await.map_err(io::Error::other)?;
+    Ok((sender.send_request(request).await.map_err(io::Error::other)?, connection))
+}
+
+async fn answer(response: Response<Incoming>) -> io::Result<Answer> {
     let (head, body) = response.into_parts();
     let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
-    connection.abort();
     let text = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
     let leader = text("location").and_then(|location| {
         let rest = location.strip_prefix("//")?;

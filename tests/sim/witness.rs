@@ -17,8 +17,8 @@ use crate::wire::{Answer, Ask, Sent, send};
 pub(crate) const MACHINE: &str = "witness";
 /// Time before each attempt.
 const PAUSE: Duration = Duration::from_millis(20);
-/// A wrong answer comes at once.
-const PATIENCE: Duration = Duration::from_millis(100);
+/// Long enough for late acknowledgements to reach the deposed leader while a read waits.
+const PATIENCE: Duration = Duration::from_millis(600);
 
 /// Two masters that believe that they lead.
 #[derive(Debug, Clone)]
@@ -37,14 +37,18 @@ pub(crate) async fn run(shared: Shared) -> turmoil::Result {
         tokio::time::sleep(PAUSE).await;
         let Some(rivals) = shared.notes.lock().rivals.clone() else { break };
         let now = turmoil::sim_elapsed().unwrap_or_default();
-        the_deposed_deny_nothing(&rivals, &format!("w{}", now.as_millis())).await?;
+        the_deposed_deny_nothing(&shared, &rivals, &format!("w{}", now.as_millis())).await?;
     }
     Ok(())
 }
 
 /// A leader that has not heard of its successor neither shows its old state nor refuses by it
 /// (architecture §4, *Order of an answer* and *Reads*).
-async fn the_deposed_deny_nothing(rivals: &Rivals, role: &str) -> Result<(), Broken> {
+async fn the_deposed_deny_nothing(
+    shared: &Shared,
+    rivals: &Rivals,
+    role: &str,
+) -> Result<(), Broken> {
     let call = |kind| {
         let resources = json!({"resources": [plot::reserved(role, "mem", 1)]});
         let body = plot::call(&rivals.agent_id, (kind, resources)).to_string();
@@ -54,7 +58,13 @@ async fn the_deposed_deny_nothing(rivals: &Rivals, role: &str) -> Result<(), Bro
     let Some(id) = promised.and_then(|answer| answer.operation_id) else { return Ok(()) };
     let path = format!("/api/v1/operations/{id}");
     let read = Ask { method: Method::GET, path, key: None, body: String::new() };
-    let answers = tokio::join!(ask(rivals.deposed, read), ask(rivals.deposed, call("UNRESERVE")));
+    shared.notes.lock().is_deposed_asked = true;
+    // Whichever comes first starts a confirmation round, and the other waits for the next one.
+    let refusal = async {
+        tokio::time::sleep(PAUSE).await;
+        ask(rivals.deposed, call("UNRESERVE")).await
+    };
+    let answers = tokio::join!(ask(rivals.deposed, read), refusal);
     let denies = |answer: &Answer| {
         answer.status == StatusCode::NOT_FOUND || answer.text().contains("no such resources")
     };

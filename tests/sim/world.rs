@@ -1,19 +1,22 @@
 //! The simulated machines, and time: under faults first, and then until everything is quiet. Half
 //! of the processor's time goes to stepping machines, busy or not, so none runs without need.
-//! Next: `world/faults.rs`, `world/ambush.rs`, `world/power.rs`,
-//! `world/restored.rs`, `world/members.rs`.
+//! Next: `world/faults.rs`, `world/ambush.rs`, `world/late_acks.rs`, `world/trials.rs`,
+//! `world/power.rs`, `world/restored.rs`, `world/members.rs`.
 
 mod ambush;
 mod faults;
+mod late_acks;
 mod members;
 mod power;
 mod restored;
+mod trials;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::{try_join, try_join_all};
 use parking_lot::Mutex;
 use raft::runtime::Seeded;
 use rand::rngs::StdRng;
@@ -22,17 +25,20 @@ use turmoil::Sim;
 
 use self::ambush::Before;
 use self::faults::Apart;
+use self::late_acks::LateAcks;
 use self::members::Replacing;
 use self::restored::Restored;
 use crate::agent::{self, Rooms};
 use crate::checks::{self, Broken, Rest, Watch};
-use crate::climate::{Climate, Fault};
+use crate::climate::{Climate, Fault, Size, Trial};
 use crate::disk::SimDisk;
 use crate::master::{self, Masters};
 use crate::network::Refusing;
 use crate::notes::Notes;
 use crate::operator::{self, Operator, Shared};
+use crate::processes::ProcessTable;
 use crate::recorder::Recorder;
+use crate::scheduler::Scheduler;
 use crate::threads::BusyThreads;
 use crate::witness;
 
@@ -63,6 +69,7 @@ pub(crate) struct World {
     stopped: BTreeMap<u64, Duration>,
     restored: Restored,
     before: Before,
+    late_acks: Option<LateAcks>,
     replacing: Option<Replacing>,
     /// Machines whose place another one has taken.
     retired: BTreeSet<String>,
@@ -83,6 +90,7 @@ impl World {
                 disk: SimDisk::default().slow(random.random()),
                 threads: Arc::new(BusyThreads::new(random.random())),
                 faults: Arc::default(),
+                acks: Arc::default(),
                 fatal: Recorder::default(),
                 skew: Arc::default(),
                 refusing: refusing.clone(),
@@ -93,21 +101,21 @@ impl World {
             sim.host(master::name(id), move || machine.clone().live(size.masters));
         }
         let agents = agents(&mut sim, &mut random, &climate, (&refusing, &notes));
+        let is_idle = matches!(
+            climate.trial,
+            Some(Trial::SlowLinks { .. } | Trial::Bridge { is_idle: true })
+        );
         let shared = Shared {
             notes: notes.clone(),
             is_over: Arc::new(AtomicBool::new(false)),
+            is_idle: Arc::new(is_idle.into()),
             plots: Arc::default(),
             masters: size.masters,
             has_spare: masters[&(size.masters + 1)].is_wanted.clone(),
             agents: size.agents,
             disks_are_restored: climate.faults.contains(&Fault::AgentRestored),
         };
-        let operators =
-            (1..=size.operators).map(|id| Operator::new(id, random.random(), shared.clone()).run());
-        let all = futures::future::try_join_all(operators);
-        sim.client(operator::MACHINE, async { all.await.map(drop) });
-        let witnessed = shared.clone();
-        sim.host(witness::MACHINE, move || witness::run(witnessed.clone()));
+        clients(&mut sim, &mut random, size, &shared);
         Self {
             sim,
             random,
@@ -124,6 +132,7 @@ impl World {
             stopped: BTreeMap::new(),
             restored: Restored::default(),
             before: Before::default(),
+            late_acks: None,
             replacing: None,
             retired: BTreeSet::new(),
             climate,
@@ -144,6 +153,7 @@ impl World {
     /// Lets the weather pass; then everything must be whole again.
     pub(crate) fn run(&mut self) -> Result<(), Broken> {
         self.until_formed()?;
+        self.run_trial()?;
         let end = self.elapsed() + self.climate.lasts;
         let mut next = self.elapsed();
         while self.elapsed() < end {
@@ -153,6 +163,7 @@ impl World {
                 self.strike();
             }
             self.lie_in_wait();
+            self.go_on_delaying_acks();
             self.black_out();
             self.recover(self.elapsed());
             self.go_on_replacing();
@@ -206,6 +217,12 @@ impl World {
         self.is_settled() && checks::is_quiet(&self.running.lock(), self.climate.size)
     }
 
+    /// Once the schedulers are gone, every task must end and the masters must free what it used.
+    fn have_tasks_ended(&self) -> bool {
+        self.agents.values().all(|machine| machine.processes.running().is_empty())
+            && checks::is_all_free(&self.running.lock())
+    }
+
     /// Runs until nothing happens any more.
     fn settle(&mut self) -> Result<(), Broken> {
         let deadline = self.elapsed() + CALM;
@@ -213,7 +230,8 @@ impl World {
         while still < STILL {
             let have_ended = self.tick()?;
             self.go_on_replacing();
-            still = if have_ended && self.is_quiet() { still + 1 } else { 0 };
+            let is_still = have_ended && self.is_quiet() && self.have_tasks_ended();
+            still = if is_still { still + 1 } else { 0 };
             if self.elapsed() > deadline {
                 self.note_masters();
                 return Err(format!("nothing is quiet {CALM:?} after the last fault"));
@@ -241,6 +259,7 @@ impl World {
         end.push(format!("leaders {:?}", self.watch.leaders()));
         for (id, (held, _)) in &disks {
             end.push(format!("a{id} at {}: {}", held.applied_seq, held.total));
+            end.push(format!("a{id} ran {} executors", self.agents[id].processes.started()));
         }
         for (id, machine) in &self.masters {
             end.push(format!("m{id} {:?}", machine.disk.counts()));
@@ -256,6 +275,14 @@ impl World {
             let change = node.freeze().1.member_operations().next_back().cloned();
             let (status, members) = (node.status(), node.membership());
             self.trace.push(format!("m{id} {status:?} {members:?} {change:?}"));
+            let state = node.freeze().1;
+            let frameworks: Vec<_> =
+                state.frameworks().map(|it| (&it.id, &it.connection)).collect();
+            let used: Vec<String> = state.agents().map(|it| it.used.to_string()).collect();
+            self.trace.push(format!("m{id} has frameworks {frameworks:?}, which use {used:?}"));
+        }
+        for (id, machine) in &self.agents {
+            self.trace.push(format!("a{id} runs {:?}", machine.processes.running()));
         }
     }
 
@@ -263,6 +290,19 @@ impl World {
         let accepted = self.notes.lock().accepted.len();
         self.trace.push(format!("{:?} {event}, {accepted} accepted", self.sim.elapsed()));
     }
+}
+
+/// The machines with operators, schedulers and the witness.
+fn clients(sim: &mut Sim<'static>, random: &mut StdRng, size: Size, shared: &Shared) {
+    let operators =
+        (1..=size.operators).map(|id| Operator::new(id, random.random(), shared.clone()).run());
+    let operators = try_join_all(operators);
+    let schedulers =
+        (1..=size.schedulers).map(|id| Scheduler::new(id, random.random(), shared.clone()).run());
+    let all = try_join(operators, try_join_all(schedulers));
+    sim.client(operator::MACHINE, async { all.await.map(drop) });
+    let witnessed = shared.clone();
+    sim.host(witness::MACHINE, move || witness::run(witnessed.clone()));
 }
 
 /// The machines with agents.
@@ -275,9 +315,11 @@ fn agents(
     let (masters, is_short) = (climate.size.masters + 1, climate.is_short_of_room);
     let machines = (1..=climate.size.agents).map(|id| {
         let disk = SimDisk::default();
-        let rooms = Rooms::new((id, disk.clone()), notes.clone(), is_short, random.random());
+        let processes = Arc::new(ProcessTable::new(id, random.random(), notes.clone()));
+        let place = (id, disk.clone(), processes.clone());
+        let rooms = Arc::new(Rooms::new(place, notes.clone(), is_short, random.random()));
         let (refusing, notes) = (refusing.clone(), notes.clone());
-        let machine = agent::Machine { id, disk, rooms: Arc::new(rooms), refusing, notes };
+        let machine = agent::Machine { id, disk, rooms, processes, refusing, notes };
         let living = machine.clone();
         sim.host(agent::name(id), move || living.clone().live(masters));
         (id, machine)

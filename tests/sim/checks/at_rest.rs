@@ -49,6 +49,16 @@ pub(crate) fn is_quiet(masters: &Masters, size: Size) -> bool {
         })
 }
 
+/// Whether no master knows a framework or counts any resource as used by one.
+pub(crate) fn is_all_free(masters: &Masters) -> bool {
+    masters.values().all(|running| {
+        running.master.node().read(|replica| {
+            let state = replica.state();
+            state.frameworks().next().is_none() && state.agents().all(|it| it.used.is_empty())
+        })
+    })
+}
+
 /// All of it.
 pub(crate) fn hold(rest: &Rest<'_>) -> Result<(), Broken> {
     snapshots_hold_everything(rest.state)?;

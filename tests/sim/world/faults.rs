@@ -1,11 +1,12 @@
 //! Each kind of fault, done to the machines.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft::Leadership;
 use rand::Rng;
-use rand::seq::IndexedRandom as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use super::{LATENCY_MS, World};
 use crate::climate::Fault;
@@ -74,6 +75,8 @@ impl World {
                 self.stopped.insert(id, until);
             }
             Fault::MasterLate => self.delay(&machine, &self.peers(id), LATE),
+            Fault::LateAcks => self.delay_acks(),
+            Fault::Bridge => self.bridge(id, until),
             Fault::ClockJumps => {
                 let skew = self.random.random_range(-JUMP_MAX..JUMP_MAX);
                 self.masters[&id].skew.store(skew, Ordering::Relaxed);
@@ -136,6 +139,37 @@ impl World {
         }
     }
 
+    /// Sets the one-way latency of all links between masters.
+    pub(super) fn set_latency(&self, range_ms: RangeInclusive<u64>) {
+        let (min, max) = range_ms.into_inner();
+        for id in self.masters.keys() {
+            let (machine, peers) = (master::name(*id), self.peers(*id));
+            for peer in &peers {
+                let min = Duration::from_millis(min);
+                self.sim.set_link_latency(machine.as_str(), peer.as_str(), min);
+            }
+            self.delay(&machine, &peers, Duration::from_millis(max));
+        }
+    }
+
+    /// Splits five masters so that three are fully connected, and `outsider` reaches only one of
+    /// them, the bridge. The fifth is mostly cut off, so that the three need the bridge's vote.
+    pub(super) fn bridge(&mut self, outsider: u64, until: Duration) {
+        let mut others = self.peers(outsider);
+        others.truncate(4);
+        others.shuffle(&mut self.random);
+        let [bridge, one, two, fifth] = others.try_into().expect("there are five masters");
+        let outsider = master::name(outsider);
+        let cut_from_fifth = match self.random.random_range(0..6) {
+            0 => vec![outsider.clone()],
+            1 => vec![one.clone(), two.clone()],
+            _ => vec![outsider.clone(), bridge.clone(), one.clone(), two.clone()],
+        };
+        self.note(&format!("{bridge} is the bridge; {fifth} is cut from {cut_from_fifth:?}"));
+        self.part_from(&fifth, &cut_from_fifth, (true, true), until);
+        self.part_from(&outsider, &[one, two], (true, true), until);
+    }
+
     fn hand_over(&self) {
         let Some(leader) = self.leader() else { return };
         let Running { master, runtime } = self.running.lock()[&leader].clone();
@@ -168,10 +202,8 @@ impl World {
             machine.faults.be_honest();
         }
         self.agents.values().for_each(|machine| machine.disk.mend());
-        for id in self.masters.keys() {
-            let latency_max = Duration::from_millis(*LATENCY_MS.end());
-            self.delay(&master::name(*id), &self.peers(*id), latency_max);
-        }
+        self.set_latency(LATENCY_MS);
+        self.stop_delaying_acks();
         // Twice: power that failed while a machine was down is noticed when it is up.
         for _ in 0..2 {
             self.black_out();

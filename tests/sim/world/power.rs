@@ -30,6 +30,9 @@ impl World {
         // The power goes first: a process that ends in good order would still write.
         let seed = self.random.random();
         self.disk(machine).cut(seed);
+        if let Some(agent) = self.agents.values().find(|it| agent::name(it.id) == machine) {
+            agent.processes.reboot();
+        }
         self.end(machine, until);
         if self.random.random_bool(0.7) {
             self.refuse(machine);

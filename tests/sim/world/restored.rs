@@ -48,6 +48,7 @@ impl World {
         self.sim.crash(machine.as_str());
         self.restored.right.insert(id, (disk.image(), until));
         disk.put_back(copy);
+        self.agents[&id].processes.reboot();
         self.notes.lock().set_restored(id, true);
         self.sim.bounce(machine);
     }
@@ -77,6 +78,7 @@ impl World {
             self.note(&format!("a{id} has its own disk again"));
             self.sim.crash(agent::name(id));
             self.agents[&id].disk.put_back(image);
+            self.agents[&id].processes.reboot();
             self.notes.lock().set_restored(id, false);
             self.sim.bounce(agent::name(id));
         }

@@ -1,0 +1,98 @@
+//! Acknowledgements that reach a leader late, out of order, and after it was deposed. They prove
+//! nothing about a read that began since, so the witness must not get a stale answer.
+
+use std::time::Duration;
+
+use rand::Rng as _;
+
+use super::World;
+use crate::master;
+
+/// How long the leader is cut off: longer than an election takes.
+const PARTITION: Duration = Duration::from_millis(1_400);
+
+/// The progress of one such fault.
+#[derive(Clone, Copy)]
+pub(super) struct LateAcks {
+    leader: u64,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    /// Waits for the leader to have an uncommitted entry.
+    Armed,
+    /// Followers still get the leader's entries, and their acknowledgements pile up.
+    Holding { until: Duration },
+    /// The leader is cut off; waits for the witness to ask it about its successor's write.
+    CutOff { until: Duration },
+    /// The acknowledgements arrive, one connection at a time.
+    Releasing { next: Duration },
+}
+
+impl World {
+    /// Begins the fault at the leader, unless one is under way.
+    pub(super) fn delay_acks(&mut self) {
+        if self.late_acks.is_none() {
+            self.late_acks = self.leader().map(|leader| LateAcks { leader, phase: Phase::Armed });
+        }
+    }
+
+    /// Moves on to the next phase when it is due.
+    pub(super) fn go_on_delaying_acks(&mut self) {
+        let Some(LateAcks { leader, phase }) = self.late_acks else { return };
+        let Some(running) = self.running.lock().get(&leader).cloned() else {
+            return self.stop_delaying_acks();
+        };
+        let (now, gate) = (self.elapsed(), self.masters[&leader].acks.clone());
+        let phase = match phase {
+            Phase::Armed => {
+                let status = running.master.node().status();
+                if status.last_log <= status.committed {
+                    return;
+                }
+                gate.close();
+                Phase::Holding { until: now + self.some_time(10..200) }
+            }
+            Phase::Holding { until } if now >= until => {
+                let (machine, until) = (master::name(leader), now + PARTITION);
+                self.note(&format!("{machine} is cut off with acknowledgements pending"));
+                self.part_from(&machine, &self.peers(leader), (true, true), until);
+                if self.random.random_bool(0.75) {
+                    self.fake_death_of(leader);
+                }
+                self.notes.lock().is_deposed_asked = false;
+                Phase::CutOff { until }
+            }
+            Phase::CutOff { until } if now >= until || self.notes.lock().is_deposed_asked => {
+                self.note(&format!("acknowledgements reach m{leader}"));
+                Phase::Releasing { next: now + self.some_time(10..100) }
+            }
+            Phase::Releasing { next } if now >= next => {
+                if !gate.release_one(&mut self.random) {
+                    return self.stop_delaying_acks();
+                }
+                Phase::Releasing { next: now + self.some_time(1..40) }
+            }
+            Phase::Holding { .. } | Phase::CutOff { .. } | Phase::Releasing { .. } => return,
+        };
+        self.late_acks = Some(LateAcks { leader, phase });
+    }
+
+    /// The others see the leader's connections reset and refused, as behind a firewall that rejects
+    /// packets. They elect at once, while the leader still believes in its quorum.
+    fn fake_death_of(&self, leader: u64) {
+        for follower in self.masters.values().filter(|machine| machine.id != leader) {
+            follower.faults.refuse_knocks();
+            follower.faults.cut();
+        }
+    }
+
+    /// Delivers everything that is still held back.
+    pub(super) fn stop_delaying_acks(&mut self) {
+        if let Some(LateAcks { leader, .. }) = self.late_acks.take() {
+            self.masters[&leader].acks.open();
+            self.masters.values().for_each(|machine| machine.faults.be_honest());
+        }
+    }
+}
