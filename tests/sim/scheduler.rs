@@ -168,6 +168,11 @@ impl Scheduler {
         if status["state"] == "TASK_ERROR" {
             return Err(format!("a valid launch was refused: {}", status["message"]));
         }
+        // The agent's own guard would hide a master that offers a volume too early.
+        let message = status["message"].as_str().unwrap_or_default();
+        if message.contains("is in use by") && !self.shared.disks_are_restored {
+            return Err(format!("a volume was offered while in use: {message}"));
+        }
         if status["uuid"].is_string() {
             let body = json!({"agent_id": agent_id, "task_id": task_id, "uuid": status["uuid"]});
             self.call(events, "ACKNOWLEDGE", Some(body)).await?;

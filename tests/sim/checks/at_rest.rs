@@ -54,7 +54,8 @@ pub(crate) fn is_all_free(masters: &Masters) -> bool {
     masters.values().all(|running| {
         running.master.node().read(|replica| {
             let state = replica.state();
-            state.frameworks().next().is_none() && state.agents().all(|it| it.used.is_empty())
+            state.frameworks().next().is_none()
+                && state.agents().all(|it| it.used.is_empty() && it.stopping.is_empty())
         })
     })
 }
