@@ -70,6 +70,11 @@ pub(crate) fn public_address(id: u64) -> String {
     format!("{}:{PORT}", name(id))
 }
 
+/// Whether a master gives this reason for ending because the cluster has removed it.
+pub(crate) fn is_removal(reason: &str) -> bool {
+    reason.contains("was removed from the cluster")
+}
+
 #[derive(Parser)]
 struct Line {
     #[command(flatten)]
@@ -137,7 +142,9 @@ impl Machine {
             Ok(master) => self.serve(Arc::new(master), network).await,
             // The power failed before it was up.
             Err(_) if self.disk.is_off() => std::future::pending().await,
-            Err(refusal @ StartError::Wiped(_)) => {
+            Err(refusal)
+                if matches!(refusal, StartError::Wiped(_)) || is_removal(&refusal.to_string()) =>
+            {
                 self.fatal.note(refusal.to_string());
                 std::future::pending().await
             }

@@ -202,11 +202,12 @@ impl World {
         Ok(have_ended)
     }
 
-    /// A master ends itself only when its disk fails: whatever else it takes for fatal, its peers
-    /// would do too, and nobody would be left.
+    /// A master ends itself only when its disk fails or it was removed: whatever else it takes for
+    /// fatal, its peers would do too, and nobody would be left.
     fn no_master_gives_up(&self) -> Result<(), Broken> {
         for (id, machine) in self.masters.iter().filter(|(_, machine)| !machine.disk.is_off()) {
-            if let Some(reason) = machine.fatal.seen().first() {
+            let is_expected = |reason: &String| self.is_replaced(*id) && master::is_removal(reason);
+            if let Some(reason) = machine.fatal.seen().iter().find(|it| !is_expected(it)) {
                 return Err(format!("master {id} gives up: {reason}"));
             }
         }

@@ -37,6 +37,11 @@ impl World {
         }
     }
 
+    /// Whether this master is being replaced, or was.
+    pub(super) fn is_replaced(&self, id: u64) -> bool {
+        self.replacing.as_ref().is_some_and(|it| it.old == id) || self.retired.contains(&name(id))
+    }
+
     /// Whether every change of members has come to its end, and has that on record.
     pub(super) fn is_settled(&self) -> bool {
         let is_idle = |it: &Replica| it.state().member_operations_pending().next().is_none();
