@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::calls::{Answer, call, reservation, reserved_cpus, send, static_disk, volume};
-use crate::support::{Agent, Cluster, client, get, json};
+use crate::support::{Agent, Cluster, client, get, json, until_some};
 
 async fn cluster() -> (Cluster, String, Agent) {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -138,7 +138,11 @@ async fn a_transaction_is_carried_out_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_cannot_be_whole_leaves_nothing() {
     let (_cluster, leader, agent) = cluster().await;
-    let before = json(&leader, "/slaves").await.unwrap();
+    // An agent is welcomed a moment before reads show it as active.
+    let before = until_some("an active agent", async || {
+        json(&leader, "/slaves").await.filter(|slaves| slaves["slaves"][0]["active"] == true)
+    })
+    .await;
     let body = json!({"operations": [
         member(&agent, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 5.0)),
         member(&agent, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 5.0)),
