@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::harness::{DEADLINE, Dev, ROLE, operator_call};
-use crate::scheduler::Framework;
+use crate::scheduler::{Framework, info, launch, plain};
 
 /// `count` single ports that do not touch, each a resource of its own.
 fn ports(count: u64) -> Vec<Value> {
@@ -150,4 +150,33 @@ async fn large_requests_below_the_limits_are_served() {
     assert_eq!(outcome, Outcome::Accepted);
     assert_eq!(framework.status("t0").await["reason"], "REASON_RECONCILIATION");
     dev.assert_no_errors();
+}
+
+#[tokio::test]
+async fn patterns_that_are_slow_to_compile_are_refused() {
+    let dev = Dev::start(1, 1);
+    let constraint = json!({"selector": {"attribute_name": "rack"},
+        "predicate": {"text_matches": {"regex": r"(?i)\p{Any}"}}});
+    let groups = json!([{"attribute_constraints": vec![constraint; 33]}]);
+    let call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": info(ROLE),
+        "offer_constraints": {"role_constraints": {ROLE: {"groups": groups}}}}});
+    // The stream ends after its ERROR event.
+    let answer = dev.post("/api/v1/scheduler", &[], &call).await;
+    answer.expect("subscribe", 200, "33 Unicode classes in case-insensitive regular expressions");
+}
+
+/// Every refused task of an ACCEPT gets its own copy of the message.
+#[tokio::test]
+async fn a_refused_task_does_not_quote_the_whole_offer() {
+    let dev = Dev::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;ports:[1-20000]"]);
+    // Waits for the newest feature level.
+    dev.last_log().await;
+    dev.call(0, "RESERVE_RESOURCES", &ports(2_000)).await.expect("reserve", 202, "");
+    let mut framework = Framework::subscribe(&dev, ROLE).await;
+    let offer = framework.offers().await.remove(0);
+    framework.accept(&[&offer], &[launch("t", &offer, &[plain("cpus", 5.0)], "true")]).await;
+    let status = framework.status("t").await;
+    let message = status["message"].as_str().unwrap();
+    assert!(message.contains("wants more resources (cpus:5) than available (cpus:4;"), "{message}");
+    assert!(message.len() < 2_000, "a message of {} bytes", message.len());
 }

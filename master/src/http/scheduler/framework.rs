@@ -10,6 +10,7 @@ use resources::framework_rules::{self, InvalidFramework};
 use resources::id::Principal;
 
 use super::super::App;
+use super::patterns;
 use crate::leader::constraints::offer_constraints;
 use crate::state::command::Subscription;
 
@@ -47,6 +48,7 @@ pub(super) fn subscription(
                 framework_rules::own_role(role, &info.roles, InvalidFramework::ConstrainedRole)
                     .map_err(text)?;
             }
+            patterns::check(&constraints)?;
             constraints.encode_to_vec()
         }
     };

@@ -1,13 +1,15 @@
 //! `POST /api/v1/scheduler`: the checks of spec §4.1 in their order as far as they need no
 //! session, then a stream or a call to the leader, which checks the rest. Must not know what a
 //! call leads to. Reading order: this file, `form.rs` (the call as a whole), `framework.rs` (what
-//! a framework says of itself), `subscribe.rs`, `encode.rs` (events), `calls.rs`, `accept.rs`.
+//! a framework says of itself), `patterns.rs`, `subscribe.rs`, `encode.rs` (events), `calls.rs`,
+//! `accept.rs`.
 
 mod accept;
 mod calls;
 mod encode;
 mod form;
 mod framework;
+mod patterns;
 mod subscribe;
 
 use axum::body::Body;
