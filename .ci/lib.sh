@@ -46,7 +46,8 @@ install_tools() {
   install_packages bsdutils curl e2fsprogs iproute2 jq libnss-wrapper nftables openssl prometheus \
     python3-venv shellcheck unzip xz-utils
   python3 -m venv target/ci-venv
-  target/ci-venv/bin/pip install --quiet --disable-pip-version-check pyyaml ruff mypy
+  target/ci-venv/bin/pip install --quiet --disable-pip-version-check \
+    pyyaml==6.0.3 ruff==0.17.8 mypy==2.5.0
   export PATH=$PWD/target/ci-venv/bin:$PATH
 }
 
