@@ -220,7 +220,11 @@ async fn start(
 ) -> Result<(Node<Replica>, Handle), StartError> {
     let (mut world, config) = (World::os(), config.clone());
     if let Some(identity) = &config.identities.peer {
-        let network = TlsNetwork::new(identity.clone(), Runtime::current());
+        let network = TlsNetwork::new(
+            identity.clone(),
+            config.identities.has_peer_authority,
+            Runtime::current(),
+        );
         world.environment.network = Arc::new(network);
     }
     world.limits.trail_bytes = config.audit_bytes;

@@ -63,8 +63,8 @@ impl<M: Machine> Dismissal<M> {
         std::future::pending().await
     }
 
-    /// Waits until a peer reports a committed membership without this node that is newer than a
-    /// committed one with it, and returns that peer. A learner that catches up also meets
+    /// Waits until a peer reports a committed membership without this node that is newer than
+    /// one with it, and returns that peer. A learner that catches up also meets
     /// memberships without itself, but older ones.
     async fn removed(&self) -> u64 {
         // An initial member is in the first membership, even if it has not seen that committed.
@@ -74,6 +74,11 @@ impl<M: Machine> Dismissal<M> {
             let committed = self.members.committed();
             if self.is_in(&committed) {
                 member_at = member_at.max(index_of(&committed));
+            }
+            // A learner may have stopped before it saw its own addition committed.
+            let newest = self.raft.server_metrics().borrow_watched().membership_config.clone();
+            if member_at.is_none() && self.is_in(&newest) {
+                member_at = index_of(&newest);
             }
             if !matches!(*self.leadership.borrow(), Leadership::Unknown { .. }) {
                 continue;

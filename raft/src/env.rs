@@ -56,6 +56,14 @@ pub trait Network: Send + Sync + 'static {
 /// Gives the peer addresses (`host:port`) of the masters.
 pub type Addresses = dyn Fn() -> Vec<String> + Send + Sync;
 
+/// A connection from another master.
+pub struct Accepted {
+    /// Its bytes.
+    pub socket: Box<dyn Socket>,
+    /// Whether the caller is a master that this node knows. Another one takes no part in consensus.
+    pub is_known: bool,
+}
+
 /// Accepts byte streams.
 pub trait Listener: Send + Sync + 'static {
     /// Waits for the next peer. Sockets come without delay of small writes: with it an answer
@@ -64,16 +72,13 @@ pub trait Listener: Send + Sync + 'static {
     /// # Errors
     /// Whatever the system says; the caller goes on accepting.
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Socket>>>;
-    /// As [`Self::accept`]. A listener that authenticates its peers passes over those whose
-    /// certificate is for the host of none of the addresses that `known` gives at that moment.
+    /// As [`Self::accept`]. A listener that authenticates its peers also checks that the caller's
+    /// certificate is for the host of one of the addresses that `known` gives at that moment.
     ///
     /// # Errors
     /// As [`Self::accept`].
-    fn accept_known<'a>(
-        &'a self,
-        _known: &'a Addresses,
-    ) -> BoxFuture<'a, io::Result<Box<dyn Socket>>> {
-        self.accept()
+    fn accept_known<'a>(&'a self, _known: &'a Addresses) -> BoxFuture<'a, io::Result<Accepted>> {
+        Box::pin(async move { Ok(Accepted { socket: self.accept().await?, is_known: true }) })
     }
     /// The bound address.
     ///

@@ -14,7 +14,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
 use crate::authority::{Age, Authority, Pair};
-use crate::harness::{DEADLINE, Dev, assert_success, holdfast, reserved};
+use crate::harness::{DEADLINE, Dev, assert_success, errors, holdfast, reserved};
 
 const FIRST: Member = Member::Master(0);
 
@@ -166,15 +166,9 @@ async fn raft_port_admits_only_masters_and_one_that_joins() {
 
     // By another name than that of the leader's certificate, which it must find out.
     let join = format!("--join=localhost:{}", dev.port);
-    let [http, peer] = [1, 1001].map(|offset| format!("127.0.0.2:{}", dev.port + offset));
-    let path = |name: &str| dev.dir().join(name).display().to_string();
-    let (work_dir, log) = (path("master2"), path("master2.log"));
-    let mut argv = dev.cluster.argv(FIRST)[..2].to_vec();
-    argv.extend(["--id=2".to_owned(), format!("--listen={http}"), join]);
-    argv.extend(flags(&second, "--").into_iter().chain([format!("--work-dir={work_dir}")]));
-    let entry = MasterEntry { id: 2, http, peer: peer.clone(), pid: 0, work_dir, log, argv };
-    let place = dev.cluster.add_master(entry).unwrap();
-    dev.cluster.start(Member::Master(place)).unwrap();
+    let member = add_master(&mut dev, 2, [&flags(&second, "--")[..], &[join]].concat());
+    dev.cluster.start(member).unwrap();
+    let peer = dev.cluster.layout().masters[1].peer.clone();
     let leader = dev.cluster.masters()[0].clone();
     wait::until("a learner that has caught up", DEADLINE, async || {
         let members = dev.client.get(&leader, "/api/v1/servers").await?;
@@ -184,4 +178,67 @@ async fn raft_port_admits_only_masters_and_one_that_joins() {
     .unwrap();
     assert!(is_admitted(&port, &authority, Some(&second)).await);
     assert!(!is_admitted(&peer, &authority, Some(&agent)).await);
+}
+
+/// Adds master `id` at `127.0.0.<id>` to the list of a cluster, without starting it.
+fn add_master(dev: &mut Dev, id: u16, flags: Vec<String>) -> Member {
+    let [http, peer] = [id, id + 1000].map(|offset| format!("127.0.0.{id}:{}", dev.port + offset));
+    let path = |name: String| dev.dir().join(name).display().to_string();
+    let (work_dir, log) = (path(format!("master{id}")), path(format!("master{id}.log")));
+    let mut argv = dev.cluster.argv(FIRST)[..2].to_vec();
+    argv.extend([
+        format!("--id={id}"),
+        format!("--listen={http}"),
+        format!("--work-dir={work_dir}"),
+    ]);
+    argv.extend(flags);
+    let entry = MasterEntry { id: id.into(), http, peer, pid: 0, work_dir, log, argv };
+    Member::Master(dev.cluster.add_master(entry).unwrap())
+}
+
+#[tokio::test]
+async fn wiped_and_removed_masters_exit_although_their_peers_do_not_know_their_names() {
+    let keys = tempfile::tempdir().unwrap();
+    let [peers, public] = ["peers", "public"].map(|name| Authority::new(keys.path(), name));
+    let flags = |id: u16, prefix: &str| {
+        let host = format!("127.0.0.{id}");
+        let both = [("peer-tls", &peers), ("tls", &public)].map(|(flag, authority)| {
+            let pair = authority.issue_for(&host, keys.path(), &format!("{flag}{id}"), Age::Fresh);
+            [("cert", &pair.cert), ("key", &pair.key), ("ca", &authority.ca)]
+                .map(|(name, path)| format!("{prefix}{flag}-{name}={}", path.display()))
+        });
+        both.concat()
+    };
+    let first = flags(1, "--master-flag=");
+    let mut dev = Dev::start_with(1, 0, &first.iter().map(String::as_str).collect::<Vec<_>>());
+    let join = format!("--join={}", dev.cluster.masters()[0]);
+    let [second, third, fourth] = [2, 3, 4].map(|id| {
+        let member = add_master(&mut dev, id, [flags(id, "--"), vec![join.clone()]].concat());
+        dev.cluster.start(member).unwrap();
+        member
+    });
+    let (masters, ca) = (dev.cluster.masters().join(","), public.ca.display().to_string());
+    let server = async |words: &[&str]| {
+        let attempt = async || {
+            let output =
+                holdfast(&[&["--master", &masters, "--tls-ca", &ca, "server"], words].concat());
+            output.status.success().then_some(()).ok_or_else(|| errors(&output))
+        };
+        wait::until("a change of the members", DEADLINE, attempt).await.unwrap();
+    };
+    for id in ["2", "3", "4"] {
+        server(&["promote", id]).await;
+    }
+
+    dev.cluster.stop_members(&[fourth]).await.unwrap();
+    server(&["remove", "4", "--yes"]).await;
+    dev.cluster.stop_members(&[FIRST, second, third]).await.unwrap();
+    fs::remove_dir_all(work_dir(&dev)).unwrap();
+    for member in [second, third, fourth, FIRST] {
+        dev.cluster.start(member).unwrap();
+    }
+    let (code, said) = exit_of(&mut dev, FIRST).await;
+    assert!(code == 1 && said.contains("with another data directory"), "{code}: {said}");
+    let (code, said) = exit_of(&mut dev, fourth).await;
+    assert!(code == 0 && said.contains("master 4 was removed"), "{code}: {said}");
 }

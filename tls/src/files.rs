@@ -49,6 +49,15 @@ pub struct LoadError {
 pub(crate) type Stamp = [Option<(i64, i64, u64, u64)>; 3];
 
 impl Files {
+    /// Whether both name authorities that can be read, and have none in common.
+    #[must_use]
+    pub fn is_apart_from(&self, other: &Self) -> bool {
+        match (self.authorities(), other.authorities()) {
+            (Ok(Some(ours)), Ok(Some(theirs))) => !ours.iter().any(|it| theirs.contains(it)),
+            _ => false,
+        }
+    }
+
     pub(crate) fn stamp(&self) -> Stamp {
         [&self.cert, &self.key, &self.ca].map(|path| {
             let about = fs::metadata(path.as_ref()?).ok()?;

@@ -48,6 +48,8 @@ pub struct Identities {
     pub covers_zk: bool,
     /// Towards its peers; none without TLS.
     pub peer: Option<Tls>,
+    /// Whether the peers' authority is another one than that of agents and clients.
+    pub has_peer_authority: bool,
 }
 
 impl TlsFlags {
@@ -57,7 +59,14 @@ impl TlsFlags {
         let given = [&self.tls_cert, &self.tls_key, &self.tls_ca];
         let peer = ["peer-tls-cert", "peer-tls-key", "peer-tls-ca"];
         let given_of_peers = [&self.peer_tls_cert, &self.peer_tls_key, &self.peer_tls_ca];
+        let authority = |given: &Option<String>| Files {
+            cert: None,
+            key: None,
+            ca: given.as_deref().map(|it| PathBuf::from(path(it))),
+        };
         Ok(Identities {
+            has_peer_authority: authority(&self.peer_tls_ca)
+                .is_apart_from(&authority(&self.tls_ca)),
             public: identity(public, given, Clients::MayShow)?,
             certifies_agents: self.tls_ca.is_some(),
             covers_zk: self.zk_tls,

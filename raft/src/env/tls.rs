@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-use super::{Addresses, BoxFuture, Listener, Network, Socket};
+use super::{Accepted, Addresses, BoxFuture, Listener, Network, Socket};
 
 /// Connections that are ready and not taken yet.
 const READY_MAX: usize = 64;
@@ -28,14 +28,17 @@ type Ready = (Parked, SocketAddr);
 #[derive(Debug, Clone)]
 pub struct TlsNetwork {
     tls: Tls,
+    signs_only_masters: bool,
     threads: Handle,
 }
 
 impl TlsNetwork {
     /// Connections under this identity, with handshakes on the `threads` of another runtime.
+    /// Where its authority `signs_only_masters`, a caller with an unknown name is handed over as
+    /// unknown. Otherwise it may be an agent, and its connection is closed.
     #[must_use]
-    pub fn new(tls: Tls, threads: Handle) -> Self {
-        Self { tls, threads }
+    pub fn new(tls: Tls, signs_only_masters: bool, threads: Handle) -> Self {
+        Self { tls, signs_only_masters, threads }
     }
 }
 
@@ -50,13 +53,19 @@ impl Network for TlsNetwork {
             let mut accepting = JoinSet::new();
             accepting.spawn_on(accept(listener, tls.clone(), ready), &self.threads);
             let accepted = Mutex::new(accepted);
-            let listener = TlsListener { tls, accepted, local_address, _accepting: accepting };
+            let listener = TlsListener {
+                tls,
+                signs_only_masters: self.signs_only_masters,
+                accepted,
+                local_address,
+                _accepting: accepting,
+            };
             Ok(Box::new(listener) as Box<dyn Listener>)
         })
     }
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
-        let Self { tls, threads } = self.clone();
+        let Self { tls, threads, .. } = self.clone();
         Box::pin(async move {
             let connecting = async move {
                 let stream = TcpStream::connect(&address).await?;
@@ -118,6 +127,7 @@ async fn shake(stream: TcpStream, peer: SocketAddr, tls: Tls, ready: mpsc::Sende
 
 struct TlsListener {
     tls: Tls,
+    signs_only_masters: bool,
     accepted: Mutex<mpsc::Receiver<Ready>>,
     local_address: SocketAddr,
     /// Ends with the listener.
@@ -136,10 +146,7 @@ impl Listener for TlsListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Socket>>> {
         Box::pin(async move { Ok(Box::new(self.next().await?.0) as Box<dyn Socket>) })
     }
-    fn accept_known<'a>(
-        &'a self,
-        known: &'a Addresses,
-    ) -> BoxFuture<'a, io::Result<Box<dyn Socket>>> {
+    fn accept_known<'a>(&'a self, known: &'a Addresses) -> BoxFuture<'a, io::Result<Accepted>> {
         Box::pin(async move {
             loop {
                 let (stream, peer) = self.next().await?;
@@ -147,8 +154,9 @@ impl Listener for TlsListener {
                 let mut hosts: Vec<&str> = addresses.iter().map(|it| ::tls::host(it)).collect();
                 hosts.sort_unstable();
                 hosts.dedup();
-                if self.tls.admits(&stream, peer, &hosts) {
-                    return Ok(Box::new(stream) as Box<dyn Socket>);
+                let is_known = self.tls.admits(&stream, peer, &hosts);
+                if is_known || self.signs_only_masters {
+                    return Ok(Accepted { socket: Box::new(stream), is_known });
                 }
             }
         })

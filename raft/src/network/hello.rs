@@ -227,11 +227,17 @@ impl Handshake {
         self.examine(metadata, Scope::Greeting)
     }
 
+    /// The answer to a call from a master whose certificate names no known one. A node on a wiped
+    /// disk knows none of its former peers, so such a call may still displace it.
+    pub(crate) fn refuse_unknown(&self, metadata: &MetadataMap) -> Status {
+        if let Some(hello) = decode(metadata).filter(|hello| self.is_displaced_by(hello)) {
+            self.displaced.send_replace(Some(hello.node));
+        }
+        Status::failed_precondition("its certificate is for none of the masters known there")
+    }
+
     fn examine(&self, metadata: &MetadataMap, scope: Scope) -> Result<wire::Hello, Status> {
-        let hello = metadata
-            .get_bin(key())
-            .and_then(|value| value.to_bytes().ok())
-            .and_then(|bytes| wire::Hello::decode(bytes).ok());
+        let hello = decode(metadata);
         // Before the cluster ids are compared, which differ. A greeting proves nothing: an
         // operator may have given another cluster the wrong address.
         if let Some(hello) = &hello
@@ -328,6 +334,10 @@ impl Handshake {
         }
         Ok(())
     }
+}
+
+fn decode(metadata: &MetadataMap) -> Option<wire::Hello> {
+    wire::Hello::decode(metadata.get_bin(key())?.to_bytes().ok()?).ok()
 }
 
 fn key() -> BinaryMetadataKey {

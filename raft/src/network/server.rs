@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::socket::incoming;
+use super::socket::{Origin, incoming};
 use super::{
     CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, Mailbox, STREAM_WINDOW,
     transfer,
@@ -93,6 +93,10 @@ pub(super) fn invalid(error: impl ToString) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
+fn origin<T>(request: &Request<T>) -> &Origin {
+    request.extensions().get().expect("each connection has its origin")
+}
+
 fn stopped(error: impl ToString) -> Status {
     Status::unavailable(error.to_string())
 }
@@ -106,9 +110,12 @@ impl<M: Machine> PeerService<M> {
 
     /// Checks who calls, and notes that its process has this connection.
     fn admit<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
+        let Origin { line, is_known } = origin(request);
+        if !is_known {
+            return Err(self.handshake.refuse_unknown(request.metadata()));
+        }
         let hello = self.handshake.check(request.metadata())?;
         self.may_promise_to(&hello)?;
-        let line = request.extensions().get::<Line>().expect("each connection has its line");
         line.claim(Incarnation { node: hello.node, boot: hello.boot });
         Ok(Caller { boot: hello.boot, line: line.clone() })
     }
@@ -194,7 +201,11 @@ impl<M: Machine> PeerService<M> {
 impl<M: Machine> RaftService for PeerService<M> {
     /// Not a call of a leader, so its connection is not noted: it ends with the answer.
     async fn greet(&self, request: Request<wire::Hello>) -> Result<Response<wire::Hello>, Status> {
-        self.handshake.check_greeting(request.metadata())?;
+        // A master that was removed long ago is unknown, and learns of its removal from the
+        // answer. Nothing that it says is remembered.
+        if origin(&request).is_known {
+            self.handshake.check_greeting(request.metadata())?;
+        }
         Ok(self.answer(self.handshake.introduction()))
     }
 

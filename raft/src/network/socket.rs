@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use futures::{Stream, stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
-use crate::env::{Listener, Socket};
+use super::CALL_TIMEOUT;
+use crate::env::{Accepted, BoxFuture, Listener, Socket};
 use crate::failover::{Line, Lines};
 use crate::members::Members;
 
@@ -32,8 +33,8 @@ pub(super) fn incoming(
     stream::unfold(state, |(listener, known, lines, closing)| async move {
         loop {
             match listener.accept_known(&known).await {
-                Ok(socket) => {
-                    let peer = PeerSocket::new(socket, lines.accept(), closing.clone());
+                Ok(accepted) => {
+                    let peer = PeerSocket::new(accepted, lines.accept(), closing.clone());
                     return Some((Ok(peer), (listener, known, lines, closing)));
                 }
                 Err(error) => {
@@ -45,17 +46,33 @@ pub(super) fn incoming(
     })
 }
 
+/// The connection on which a call came.
+#[derive(Debug, Clone)]
+pub(super) struct Origin {
+    pub(super) line: Line,
+    /// See [`Accepted`].
+    pub(super) is_known: bool,
+}
+
 /// A connection from a peer. Its streams never end by themselves, so it ends with the node.
 pub(super) struct PeerSocket {
     socket: Box<dyn Socket>,
-    line: Line,
-    closing: Pin<Box<WaitForCancellationFutureOwned>>,
+    origin: Origin,
+    closing: BoxFuture<'static, ()>,
     is_closed: bool,
 }
 
 impl PeerSocket {
-    fn new(socket: Box<dyn Socket>, line: Line, closing: CancellationToken) -> Self {
-        Self { socket, line, closing: Box::pin(closing.cancelled_owned()), is_closed: false }
+    fn new(accepted: Accepted, line: Line, closing: CancellationToken) -> Self {
+        let Accepted { socket, is_known } = accepted;
+        let closing: BoxFuture<'static, ()> = match is_known {
+            true => Box::pin(closing.cancelled_owned()),
+            // Time for one call. Its next connection is judged anew: it may be known by then.
+            false => Box::pin(async move {
+                let _ = tokio::time::timeout(CALL_TIMEOUT, closing.cancelled()).await;
+            }),
+        };
+        Self { socket, origin: Origin { line, is_known }, closing, is_closed: false }
     }
 
     fn poll_closed(&mut self, context: &mut Context<'_>) -> bool {
@@ -65,15 +82,15 @@ impl PeerSocket {
 }
 
 impl Connected for PeerSocket {
-    type ConnectInfo = Line;
-    fn connect_info(&self) -> Line {
-        self.line.clone()
+    type ConnectInfo = Origin;
+    fn connect_info(&self) -> Origin {
+        self.origin.clone()
     }
 }
 
 impl Drop for PeerSocket {
     fn drop(&mut self) {
-        self.line.close();
+        self.origin.line.close();
     }
 }
 
@@ -94,7 +111,7 @@ impl AsyncRead for PeerSocket {
             Poll::Pending => false,
         };
         if is_end {
-            self.line.close();
+            self.origin.line.close();
         }
         read
     }
