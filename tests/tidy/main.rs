@@ -53,10 +53,12 @@ const DENIED: [&str; 5] = [
 ];
 
 /// What a pure module must not even name.
-const IMPURE: [&str; 9] = [
+const IMPURE: [&str; 11] = [
     "async fn",
     ".await",
     "tokio",
+    "tokio_stream",
+    "tokio_util",
     "std::fs",
     "std::net",
     "std::env",
@@ -266,7 +268,7 @@ fn pure_modules_are_pure() {
         for source in sources.iter().filter(|s| is_part_of(&s.path, head) && !s.is_test()) {
             for (number, line) in source.code() {
                 let place = format!("{}:{number}", source.path);
-                for word in IMPURE.iter().filter(|word| line.contains(**word)) {
+                for word in IMPURE.iter().filter(|word| names(line, word)) {
                     found.push(format!("{place}: names {word}"));
                 }
                 if let Some(import) = import(line)
@@ -279,6 +281,12 @@ fn pure_modules_are_pure() {
         }
     }
     assert_none("pure modules", &found);
+}
+
+/// Whether `word` occurs in the line other than as the start of a longer name.
+fn names(line: &str, word: &str) -> bool {
+    let continues = |next: char| next.is_alphanumeric() || next == '_';
+    line.match_indices(word).any(|(at, _)| !line[at + word.len()..].starts_with(continues))
 }
 
 /// The path of a `use` line at the left margin.
