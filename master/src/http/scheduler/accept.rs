@@ -2,6 +2,7 @@
 //! goes on as refused, so that its framework hears why (spec §2.1 to §2.3). Whether the offers
 //! are valid and what they hold is for the leader and the state to judge.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proto::convert;
@@ -29,6 +30,7 @@ use crate::leader::scheduler::{Ask, Offer};
 use crate::state::Frozen;
 use crate::state::accept::{LaunchedTask, Step, TaskRefusal};
 use crate::state::level;
+use crate::state::safeguards::{VolumeName, name_of};
 
 /// What an ACCEPT asks of the leader.
 pub(super) async fn ask(
@@ -51,7 +53,7 @@ pub(super) async fn ask(
         authorizer: &app.config.authorizer,
         admits_root: app.config.admits_root,
         under: Ground::of(framework_id, &offers),
-        created: Vec::new(),
+        created: BTreeMap::new(),
         framework_id,
         state,
         info,
@@ -102,7 +104,7 @@ struct Judge<'a> {
     state: Arc<Frozen>,
     under: Ground,
     /// Volumes that earlier operations make: their creator is on no record yet.
-    created: Vec<Resource>,
+    created: BTreeMap<VolumeName, Resource>,
 }
 
 impl Judge<'_> {
@@ -154,7 +156,11 @@ impl Judge<'_> {
             .map_err(|forbidden| forbidden.to_string())?;
         let operation = operation.unallocated();
         if let Operation::Create { volumes } = &operation {
-            self.created.extend_from_slice(volumes);
+            for volume in volumes {
+                if let Some(name) = name_of(volume) {
+                    self.created.entry(name).or_insert_with(|| volume.clone());
+                }
+            }
         }
         Ok(operation)
     }
@@ -162,12 +168,9 @@ impl Judge<'_> {
     /// Who created the volume that one in a request means.
     fn creator(&self, volume: &Resource) -> Option<Option<Principal>> {
         let (role, id) = (volume.reservation_role()?, volume.volume_id()?);
-        let is_meant = |made: &&Resource| {
-            made.reservation_role() == Some(role) && made.volume_id() == Some(id)
-        };
         let agent = self.state.agent(&self.under.agent_id);
         let stored = agent.and_then(|agent| agent.total.find_volume(role, id));
-        let found = stored.or_else(|| self.created.iter().find(is_meant))?;
+        let found = stored.or_else(|| self.created.get(&name_of(volume)?))?;
         Some(found.disk.as_ref()?.persistence.as_ref()?.principal.clone())
     }
 
