@@ -173,11 +173,12 @@ impl Attendant {
     /// Fails a group for which a supervisor of version 1 would act as root; true if it did.
     async fn refuses_as_root(&self, plans: &[TaskPlan]) -> bool {
         let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-        if plans.iter().all(|plan| is_safe_in_version_1(&plan.process, &passwd)) {
+        let is_safe = |plan: &TaskPlan| is_safe_in_version_1(&plan.process, &passwd);
+        if !rustix::process::geteuid().is_root() || plans.iter().all(is_safe) {
             return false;
         }
-        let reason = "its executor was started by an older agent, and supports neither URIs nor \
-                      users that are not in /etc/passwd; launch the group on a new executor";
+        let reason = "its executor was started by an older agent, and supports no URIs, no reused \
+                      task id and no user outside /etc/passwd; launch the group on a new executor";
         for task_id in plans.iter().filter_map(|plan| TaskId::parse(plan.task_id.as_str()).ok()) {
             self.events.send(launch_failure(&self.name, task_id, reason)).await;
         }
@@ -354,7 +355,9 @@ fn open(run: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
 fn is_safe_in_version_1(process: &job::ProcessPlan, passwd: &str) -> bool {
     let user = process.user.as_deref();
     let is_listed = passwd.lines().any(|line| line.split(':').next() == user);
-    is_listed && (process.files.is_empty() || user == Some("root"))
+    // It would open the logs in the directory of an earlier task as root, and follow links.
+    let is_new = !process.directory.exists();
+    is_listed && is_new && (process.files.is_empty() || user == Some("root"))
 }
 
 /// Without their supervisor, processes are recognised by its session, by the container id in their
@@ -401,6 +404,7 @@ mod tests {
             is_executable: false,
             is_extracted: false,
         };
+        let used = tempfile::tempdir().unwrap();
         for (user, fetches, is_safe) in [
             (Some("ann"), false, true),
             (Some("root"), true, true),
@@ -411,12 +415,14 @@ mod tests {
             let plan = ProcessPlan {
                 program: job::Program::Shell("true".to_owned()),
                 environment: std::collections::BTreeMap::new(),
-                directory: "/s".into(),
+                directory: used.path().join("new"),
                 user: user.map(str::to_owned),
                 volumes: Vec::new(),
                 files: fetches.then(|| file.clone()).into_iter().collect(),
             };
             assert_eq!(is_safe_in_version_1(&plan, passwd), is_safe, "{user:?} {fetches}");
+            let reused = ProcessPlan { directory: used.path().to_owned(), ..plan };
+            assert!(!is_safe_in_version_1(&reused, passwd));
         }
     }
 }

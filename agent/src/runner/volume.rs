@@ -6,6 +6,7 @@
 
 use std::fs::{self, Permissions};
 use std::io;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::Path;
@@ -15,8 +16,9 @@ use ring::digest::{SHA256, digest};
 use super::job::VolumePlan;
 
 /// Group ids of shared volumes lie above those that SSSD and systemd allocate, and below 2^31.
-const FIRST_GROUP: u32 = 0x7800_0000;
-const GROUPS: u32 = 1 << 26;
+const GROUPS: Range<u32> = 0x7800_0000..0x7c00_0000;
+/// For user namespaces, which usually map 65,536 ids: a gap between the ranges of systemd.
+const LOW_GROUPS: Range<u32> = 60_706..61_184;
 /// Set-group-id, and all rights for the group.
 const GROUP_ACCESS: u32 = 0o2070;
 /// All rights for the owner, none for anybody else.
@@ -39,9 +41,21 @@ impl Owner {
 /// The group of a shared volume. It is derived from the path so that supervisors agree on it
 /// without coordination.
 pub(crate) fn group_of(volume: &Path) -> u32 {
+    group_under(&fs::read_to_string("/proc/self/gid_map").unwrap_or_default(), volume)
+}
+
+/// `gid_map` has one line for each range of usable ids: first id, its id outside, count.
+fn group_under(gid_map: &str, volume: &Path) -> u32 {
     let hash = digest(&SHA256, volume.as_os_str().as_bytes());
     let number = hash.as_ref().iter().take(4).fold(0, |sum, byte| sum << 8 | u32::from(*byte));
-    FIRST_GROUP + number % GROUPS
+    let pick = |range: Range<u32>| range.start + number % (range.end - range.start);
+    let high = pick(GROUPS);
+    let maps_it = |line: &str| {
+        let numbers: Vec<u32> = line.split_whitespace().filter_map(|it| it.parse().ok()).collect();
+        matches!(numbers[..], [first, _, count] if high >= first && high - first < count)
+    };
+    // A kernel without user namespaces has no map.
+    if gid_map.is_empty() || gid_map.lines().any(maps_it) { high } else { pick(LOW_GROUPS) }
 }
 
 /// Sets owner and mode of a directory, where they differ.
@@ -118,4 +132,19 @@ pub(super) fn place_in(sandbox: &Path, plan: &VolumePlan) -> Result<(), String> 
 
 fn failure(plan: &VolumePlan, act: &str, error: &io::Error) -> String {
     format!("volume {}: cannot {act}: {error}", plan.source.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_group_of_a_volume_is_mapped_in_the_user_namespace() {
+        for (gid_map, range) in
+            [("", GROUPS), ("  0  0 4294967295\n", GROUPS), ("  0 100000 65536\n", LOW_GROUPS)]
+        {
+            let [one, other] = ["/v/1", "/v/2"].map(|path| group_under(gid_map, Path::new(path)));
+            assert!(range.contains(&one) && range.contains(&other) && one != other, "{gid_map}");
+        }
+    }
 }

@@ -12,7 +12,9 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, MountPropagationFlags, mount_bind, mount_change, mount_remount};
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, UnmountFlags, mount_bind, mount_change, mount_remount,
+};
 use rustix::thread::UnshareFlags;
 
 use super::fetch::fetch;
@@ -48,11 +50,25 @@ pub(super) struct Workshop {
     written: BTreeSet<PathBuf>,
     /// Directories of ended tasks that were renamed because their id came again.
     set_aside: usize,
+    /// The volumes of a DEFAULT executor, which stay for its lifetime.
+    of_executor: Vec<VolumePlan>,
 }
 
 impl Workshop {
     pub(super) fn new(may_mount: bool) -> Self {
-        Self { may_mount, read_only: BTreeSet::new(), written: BTreeSet::new(), set_aside: 0 }
+        let (read_only, written) = (BTreeSet::new(), BTreeSet::new());
+        Self { may_mount, read_only, written, set_aside: 0, of_executor: Vec::new() }
+    }
+
+    /// Forgets the volumes that no running task uses, and takes their read-only mounts off: a later
+    /// task may get them under another user or mode.
+    pub(super) fn keep_only<'p>(&mut self, used: impl Iterator<Item = &'p VolumePlan>) {
+        let mut used: BTreeSet<&PathBuf> = used.map(|plan| &plan.source).collect();
+        used.extend(self.of_executor.iter().map(|plan| &plan.source));
+        self.written.retain(|source| used.contains(source));
+        self.read_only.retain(|source| {
+            used.contains(source) || rustix::mount::unmount(source, UnmountFlags::DETACH).is_err()
+        });
     }
 
     /// Makes the executor's sandbox. The error is for the framework.
@@ -72,6 +88,7 @@ impl Workshop {
             return Ok(());
         }
         let user = User::resolve(group.user.as_deref())?;
+        self.of_executor.clone_from(&group.volumes);
         for plan in &group.volumes {
             volume::hand_over(plan, user.owner())?;
             self.link(plan, sandbox, &User::Agent)?;

@@ -127,7 +127,14 @@ impl Troop {
 
     /// Starts a process. After an error nothing of it is left running.
     fn start(&mut self, plan: &ProcessPlan) -> Result<Running, String> {
-        self.try_start(plan).inspect_err(|_| clear_except(&self.pids()))
+        self.try_start(plan).inspect_err(|_| self.clean_up())
+    }
+
+    /// Kills the processes and undoes the mounts that belong to no running task.
+    fn clean_up(&mut self) {
+        clear_except(&self.pids());
+        let running = self.tasks.iter().filter(|task| task.process.is_some());
+        self.workshop.keep_only(running.flat_map(|task| &task.plan.process.volumes));
     }
 
     fn try_start(&mut self, plan: &ProcessPlan) -> Result<Running, String> {
@@ -278,7 +285,7 @@ impl Troop {
         };
         // The volumes and ports of a task are free once its end is reported, so everything that
         // belongs to no running task goes first: its daemons, its checks and what they left.
-        clear_except(&self.pids());
+        self.clean_up();
         let task = &self.tasks[index];
         words.push(task.status(state, reason, Some(text_of(exit.status))));
         if state != TaskState::Finished {

@@ -21,12 +21,15 @@ pub(super) enum User {
 impl User {
     /// Looks a name up. The error is for the framework.
     pub(super) fn resolve(name: Option<&str>) -> Result<Self, String> {
+        if !geteuid().is_root() {
+            return Ok(Self::Agent);
+        }
         let name = name.ok_or("the user is empty; set 'FrameworkInfo.user' or 'command.user'")?;
         let found = uzers::get_user_by_name(name).ok_or_else(|| {
             format!("user {name:?} is unknown on this agent; create it there or name another")
         })?;
         let (uid, gid) = (found.uid(), found.primary_group_id());
-        if uid == 0 || !geteuid().is_root() {
+        if uid == 0 {
             return Ok(Self::Agent);
         }
         // To the kernel this id means "unchanged", which would be root.

@@ -58,7 +58,7 @@ async fn a_command_runs_in_its_sandbox() {
     pilot.stop().await;
 }
 
-fn mounted(volume: &Resource, mode: VolumeMode) -> Resource {
+pub(super) fn mounted(volume: &Resource, mode: VolumeMode) -> Resource {
     let mut volume = volume.clone();
     let disk = Arc::make_mut(volume.disk.as_mut().unwrap());
     disk.volume.as_mut().unwrap().mode = mode;

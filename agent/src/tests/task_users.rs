@@ -8,7 +8,7 @@ use std::process::Command;
 use proto::mesos::v1;
 use resources::message::MasterMessage;
 use resources::operation::Operation;
-use resources::resource::Resource;
+use resources::resource::{Resource, VolumeMode};
 use resources::task::TaskState;
 
 use super::pilot::{Pilot, Task, default_executor, launch, sandbox, wait_for};
@@ -75,6 +75,9 @@ async fn with_volume(rig: &mut Rig, shared: bool) -> (Pilot, Resource) {
 
 #[tokio::test]
 async fn a_task_of_an_unknown_or_empty_user_never_runs() {
+    if !is_root() {
+        return;
+    }
     let rig = Rig::new(Kind::Root);
     let mut pilot = Pilot::start(&rig, &[]).await;
     let cases =
@@ -213,5 +216,25 @@ async fn a_shared_volume_is_open_to_its_tasks_only() {
     assert_finished(run(&mut pilot, 5, second).await);
     assert_eq!(pilot.end_of("t1").await, TaskState::Finished);
     assert_eq!(access(&rig.directory("v1")), (uid("nobody"), 0o2770));
+    pilot.stop().await;
+}
+
+#[tokio::test]
+async fn a_volume_that_was_read_only_goes_to_the_next_task_of_the_executor() {
+    if !is_root() {
+        return;
+    }
+    let mut rig = Rig::new(Kind::Root);
+    let (mut pilot, volume) = with_volume(&mut rig, false).await;
+    let read_only = super::supervised::mounted(&volume, VolumeMode::Ro);
+    let group = |seq, task| {
+        let executor = Some((default_executor("e"), seq == 3));
+        MasterMessage::Orders(vec![launch(seq, &[task], executor, true)])
+    };
+    pilot.say(group(3, Task::shell("other", "sleep 1000"))).await;
+    pilot.say(group(4, Task::shell("t1", "! touch data/x").by("nobody").with(read_only))).await;
+    assert_eq!(pilot.end_of("t1").await, TaskState::Finished);
+    pilot.say(group(5, Task::shell("t2", "touch data/x").by("daemon").with(volume))).await;
+    assert_eq!(pilot.end_of("t2").await, TaskState::Finished);
     pilot.stop().await;
 }
