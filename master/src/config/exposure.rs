@@ -40,7 +40,7 @@ impl Config {
             (
                 Some(&self.peer_listen),
                 identities.peer.is_some(),
-                "anybody can act as a master; set --peer-tls-cert, --peer-tls-key and --peer-tls-ca",
+                "anybody can act as a master; set --peer-tls-cert and --peer-tls-key",
             ),
             (
                 self.zk_listen.as_ref(),
