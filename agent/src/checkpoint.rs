@@ -264,7 +264,8 @@ fn changed(old: &Resources, new: &Resources) -> Write {
 /// Name of the work directory as text.
 const NAME: &str = "meta/checkpoint_id";
 
-fn named_id(work_dir: &Path) -> Result<Option<String>, OpenError> {
+/// The id that stands beside the checkpoint of `work_dir`.
+pub(crate) fn named_id(work_dir: &Path) -> Result<Option<String>, OpenError> {
     let path = work_dir.join(NAME);
     match fs::read(&path) {
         Ok(name) => Ok(Some(String::from_utf8_lossy(&name).trim().to_owned())),

@@ -30,7 +30,7 @@ use resources::id::{CheckpointId, Seq};
 use resources::resource::{DiskSourceKind, Resource};
 use resources::volume_path::volume_path;
 
-use self::directory::{close_to_others, is_unmounted, marker_of, open_path, open_root};
+use self::directory::{close_to_others, is_unmounted, marker_of, open_path, open_root, reclaim};
 use self::removal::empty;
 use self::stamp::{Found, Stamp, Verdict};
 use crate::core::event::{Marker, VolumeKey, VolumeRecord};
@@ -247,7 +247,8 @@ impl Volumes {
 
     fn stamp(&self, volume: &str, seq: Seq, directory: Marker) -> Stamp {
         let (owner, volume) = (self.owner.clone(), Some(volume.to_owned()));
-        Stamp { owner, seq, volume, directory, is_destroyed: false }
+        let work_dir = self.work_dir.to_str().map(str::to_owned);
+        Stamp { owner, work_dir, seq, volume, directory, is_destroyed: false }
     }
 
     fn place(&self, volume: &Resource) -> Result<Place, String> {
@@ -291,6 +292,8 @@ fn clear_mount(
         error!(path = %root.display(), "left alone: not the mount of the destroyed volume");
         return Ok(());
     }
+    // Or its last user could write files there that the next volume would take for an operator's.
+    reclaim(&directory);
     empty(&directory).map_err(fail("empty the mount"))?;
     // The stamp stays, for an old copy of the checkpoint; files put here later are no leftovers.
     let place = Place::Mount(root.to_owned());

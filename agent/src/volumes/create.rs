@@ -19,10 +19,10 @@ use resources::id::Seq;
 use resources::resource::Resource;
 
 use super::directory::{
-    Missing, free_name, make_below, make_private, marker_of, open_below, open_parent, open_root,
-    some_entries,
+    Missing, close_to_others, free_name, make_below, make_private, marker_of, open_below,
+    open_parent, open_root, reclaim, some_entries,
 };
-use super::stamp::{Found, Stamp};
+use super::stamp::{self, Found, Stamp};
 use super::{LEFTOVERS, Place, Root, Volumes, name_of};
 use crate::core::event::{Attempt, Marker};
 use crate::failpoint;
@@ -97,6 +97,7 @@ impl Volumes {
             let existing = match &wanted.place {
                 Place::Mount(root) => self.prepare_mount(&wanted, root)?,
                 Place::Directory { root, below } => {
+                    self.check_unclaimed(&wanted.place)?;
                     self.prepare_directory(&wanted, root, below, made).map_err(wanted.failure())?
                 }
             };
@@ -107,6 +108,22 @@ impl Volumes {
             self.finish(wanted, *existing).map_err(wanted.failure())
         };
         prepared.iter().map(finish).collect()
+    }
+
+    /// Agents may share the root of a PATH disk. Another one's volume is not a leftover for as long
+    /// as that agent may still use it.
+    fn check_unclaimed(&self, place: &Place) -> Result<(), String> {
+        let found = place.open().and_then(|directory| Found::read(place, &directory)).ok();
+        let stamp = found.as_ref().and_then(Found::original);
+        let Some(stamp) = stamp.filter(|it| it.owner != self.owner && !it.is_orphaned()) else {
+            return Ok(());
+        };
+        Err(format!(
+            "cannot make {}: it is a volume of another agent (work directory {}); use another \
+             volume id, or move the directory away if that agent is gone",
+            place.path().display(),
+            stamp.work_dir.as_deref().unwrap_or(stamp.owner.as_str())
+        ))
     }
 
     fn prepare_directory(
@@ -141,8 +158,8 @@ impl Volumes {
         }
         match self.examine(wanted, &directory).map_err(wanted.failure())? {
             Existing::Leftover => Err(format!(
-                "cannot use {}: it holds the data of an earlier volume; move the files off this \
-                 disk, then create the volume again",
+                "cannot use {}: it holds files that may be the data of an earlier volume; move \
+                 them off this disk, then create the volume again",
                 root.display()
             )),
             existing => Ok(existing),
@@ -169,7 +186,9 @@ impl Volumes {
         let is_recreated = wanted.attempt == Attempt::Recreated
             && (!is_mount || found.stamps().all(is_this_volume));
         let was_emptied = found.original().is_some_and(|stamp| stamp.is_destroyed);
-        if found.is_stamped && !is_recreated && !was_emptied {
+        // On a mount that takes no stamp, an earlier volume's files look like an operator's.
+        let may_be_used = found.is_stamped || (is_mount && !stamp::is_supported(directory));
+        if may_be_used && !is_recreated && !was_emptied {
             return Ok(Existing::Leftover);
         }
         let path = wanted.place.path();
@@ -207,15 +226,10 @@ impl Volumes {
         let directory = wanted.place.open()?;
         let marker = marker_of(&directory)?;
         if existing != Existing::Later {
-            let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
-            let reclaimed = match existing {
-                Existing::Vacant => rustix::fs::fchown(&directory, Some(uid), Some(gid)),
-                Existing::Later | Existing::Adopted | Existing::Leftover => Ok(()),
-            };
-            // An agent that is not root may use a directory of another user's.
-            if let Err(errno) = reclaimed.and(rustix::fs::fchmod(&directory, Mode::RWXU)) {
-                let path = wanted.place.path();
-                warn!(path = %path.display(), %errno, "cannot close the volume to other users");
+            if existing == Existing::Vacant {
+                reclaim(&directory);
+            } else {
+                close_to_others(&directory);
             }
             self.stamp(&wanted.name, wanted.seq, marker).put_on(&wanted.place, &directory);
         }

@@ -138,6 +138,15 @@ pub(super) fn close_to_others(directory: &OwnedFd) {
     }
 }
 
+/// Takes a directory back from the user of its last task, and closes it to other users.
+pub(super) fn reclaim(directory: &OwnedFd) {
+    let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
+    if let Err(errno) = rustix::fs::fchown(directory, Some(uid), Some(gid)) {
+        tracing::warn!(%errno, "cannot take a directory back from its last user");
+    }
+    close_to_others(directory);
+}
+
 /// `name`, or `name.<n>` when it is taken.
 pub(super) fn free_name(directory: &OwnedFd, name: &str) -> rustix::io::Result<String> {
     let mut candidate = name.to_owned();

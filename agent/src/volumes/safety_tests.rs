@@ -274,16 +274,59 @@ fn mount_disk_with_data_of_a_forgotten_volume_is_refused() {
     let Some(disk) = Mounted::try_new("size=1m") else { return };
     let (mut rig, create) = with_forgotten_volume(Kind::Mount(disk.path().to_owned()), |_| ());
     let failures = served(&rig, &create).failures();
-    assert!(failures[0].contains("holds the data of an earlier volume"), "{failures:?}");
+    assert!(failures[0].contains("the data of an earlier volume"), "{failures:?}");
     fs::remove_file(disk.path().join("secret")).unwrap();
     let (create, destroy, again) = (rig.create(V1), rig.destroy(V1), rig.create(V1));
     assert_eq!(served(&rig, &create).total().volumes().count(), 1);
 
-    // Files that an operator puts on the emptied disk are for the next volume.
+    // The last user loses the emptied disk; files that an operator puts there are for the next.
+    std::os::unix::fs::chown(disk.path(), Some(65_534), Some(65_534)).unwrap();
+    fs::set_permissions(disk.path(), Permissions::from_mode(0o2770)).unwrap();
     served(&rig, &destroy);
+    assert_eq!((fs::metadata(disk.path()).unwrap().uid(), mode(disk.path())), (0, 0o700));
     fs::write(disk.path().join("seed"), "x").unwrap();
     assert_eq!(served(&rig, &again).total().volumes().count(), 1);
     assert_eq!(names(disk.path()), ["seed"]);
+}
+
+#[test]
+fn mount_disk_that_takes_no_stamp_must_be_empty() {
+    let disk = Mounted(folder());
+    if run(Command::new("mount").args(["-t", "ramfs", "none"]).arg(disk.path())).is_none() {
+        return skip("needs the right to mount a ramfs");
+    }
+    let (rig, create) = with_forgotten_volume(Kind::Mount(disk.path().to_owned()), |_| ());
+    let failures = served(&rig, &create).failures();
+    assert!(failures[0].contains("the data of an earlier volume"), "{failures:?}");
+    assert_eq!(names(disk.path()), ["secret"]);
+}
+
+#[test]
+fn volume_of_another_agent_on_a_shared_disk_stays_in_its_place() {
+    let disk = folder();
+    let mut first = with_secret(Rig::new(Kind::Path(disk.path().to_owned())));
+    let mut second = Rig::new(first.kind.clone());
+    let mut batch = vec![second.reserve(64), second.create(V1), second.create(V1)];
+    batch[2].operation_id = OperationId::parse("S0.3").unwrap();
+    let mut agent = second.start();
+    agent.serve(&[batch]);
+    let refusals = agent.failures().into_iter().filter(|why| why.contains("of another agent"));
+    assert_eq!(refusals.count(), 2, "created and recreated");
+    assert_recognised(&mut first);
+}
+
+#[test]
+fn restored_volume_survives_a_crash_between_its_stamp_and_its_record() {
+    let mut rig = with_secret(Rig::new(Kind::Root));
+    let restored = folder();
+    copy("-r", rig.work_dir(), restored.path());
+    rig.folder = restored;
+    let before = fs::read(rig.checkpoint()).unwrap();
+    drop(rig.start());
+    fs::write(rig.checkpoint(), before).unwrap();
+    // As on a file system without extended attributes.
+    removexattr(rig.directory("v1"), stamp::name()).unwrap_or_default();
+    assert_recognised(&mut rig);
 }
 
 #[test]

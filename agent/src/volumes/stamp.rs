@@ -25,6 +25,7 @@ use resources::id::{CheckpointId, Seq};
 
 use super::Place;
 use super::directory::{Missing, marker_of, open_parent};
+use crate::checkpoint;
 use crate::core::event::{Marker, VolumeRecord};
 
 /// More than any stamp takes.
@@ -35,6 +36,8 @@ const BYTES_MAX: usize = 4_096;
 pub(super) struct Stamp {
     /// The agent's work directory.
     pub(super) owner: CheckpointId,
+    /// Where that work directory was; earlier agents did not record it.
+    pub(super) work_dir: Option<String>,
     /// Its CREATE order.
     pub(super) seq: Seq,
     /// `<role>:<id>`; earlier agents did not record it.
@@ -115,7 +118,9 @@ impl Found {
             stamp.owner == *owner && stamp.seq == record.create_seq && is_volume
         };
         let restored = self.file.iter().filter(|(_, is_copy)| *is_copy).map(|(stamp, _)| stamp);
-        let is_stamped_so = self.attribute.iter().chain(restored).any(names_record);
+        // The original counts too: a start renews the stamp before it updates the record.
+        let mut stamps = self.attribute.iter().chain(restored).chain(self.original());
+        let is_stamped_so = stamps.any(names_record);
         match self.original() {
             Some(stamp) if stamp.owner != *owner => Verdict::Foreign,
             Some(stamp) if stamp.seq > record.create_seq => Verdict::Later,
@@ -136,6 +141,13 @@ impl Found {
 }
 
 impl Stamp {
+    /// Whether the work directory that made the stamp is known to have been wiped since.
+    pub(super) fn is_orphaned(&self) -> bool {
+        let Some(work_dir) = &self.work_dir else { return false };
+        let id = checkpoint::named_id(Path::new(work_dir));
+        id.is_ok_and(|id| id.as_deref() != Some(self.owner.as_str()))
+    }
+
     /// Stamps a directory, as far as its file system allows. The attribute is durable with the
     /// directory's next sync. The file is not synced: each start rewrites one that was lost.
     pub(super) fn put_on(&self, place: &Place, directory: &OwnedFd) {
@@ -171,6 +183,11 @@ pub(super) fn forget(root: &Path, below: &Path) {
         Ok(()) | Err(Errno::NOENT) => {}
         Err(errno) => warn!(path = %root.join(&path).display(), %errno, "cannot remove the stamp"),
     }
+}
+
+/// Whether a directory without a stamp could take one as an extended attribute.
+pub(super) fn is_supported(directory: &OwnedFd) -> bool {
+    rustix::fs::fsetxattr(directory, name(), b"", XattrFlags::REPLACE) == Err(Errno::NODATA)
 }
 
 /// Root gives a volume to its task's user, who must not be able to write the stamp.
@@ -215,6 +232,7 @@ fn parse(value: &[u8]) -> Option<Stamp> {
         Some(Stamp {
             owner: CheckpointId::parse(owner).ok()?,
             seq: Seq(seq.parse().ok()?),
+            work_dir: None,
             volume: None,
             directory: Marker::new(device.parse().ok()?, inode.parse().ok()?),
             is_destroyed: false,
