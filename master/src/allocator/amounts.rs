@@ -1,7 +1,7 @@
 //! Sums of scalars by kind. Kinds are numbered as they come, so that a sum is a short list and
 //! not a map. Exact in 128 bits: no number of agents overflows it. Next: `share.rs`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use resources::collection::Resources;
 use resources::quantity::Quantities;
@@ -11,22 +11,24 @@ use resources::resource::Resource;
 #[derive(Debug, Default)]
 pub(super) struct Kinds {
     names: Vec<String>,
+    numbers: BTreeMap<String, usize>,
     excluded: BTreeSet<String>,
 }
 
 impl Kinds {
     pub(super) fn new(excluded: BTreeSet<String>) -> Self {
-        Self { names: Vec::new(), excluded }
+        Self { names: Vec::new(), numbers: BTreeMap::new(), excluded }
     }
     /// The number of a kind, a new one when it was never seen.
     pub(super) fn number(&mut self, name: &str) -> usize {
         self.find(name).unwrap_or_else(|| {
+            self.numbers.insert(name.to_owned(), self.names.len());
             self.names.push(name.to_owned());
             self.names.len() - 1
         })
     }
     pub(super) fn find(&self, name: &str) -> Option<usize> {
-        self.names.iter().position(|known| known == name)
+        self.numbers.get(name).copied()
     }
     pub(super) fn name(&self, kind: usize) -> &str {
         &self.names[kind]

@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use resources::id::{AgentId, FrameworkId, TaskId, UpdateId};
 use resources::message::{ExecutorExit, Instruction};
-use resources::task::{StatusUpdate, TaskStatus};
+use resources::task::{StatusUpdate, TaskState, TaskStatus};
+use resources::time::Timestamp;
 
 use super::event::{Action, Origin};
 use super::frameworks::propose;
@@ -48,9 +49,19 @@ pub(super) struct Tasks {
 #[derive(Debug, Default)]
 struct Report {
     updates: VecDeque<StatusUpdate>,
+    /// The keys of `updates`.
+    queued: BTreeSet<UpdateKey>,
     exited: Vec<ExecutorExit>,
     /// So many of each are proposed and not decided.
     proposed: Option<(usize, usize)>,
+}
+
+/// Equal for an update and its retransmission.
+type UpdateKey = (FrameworkId, TaskId, Option<UpdateId>, Timestamp, [TaskState; 2]);
+
+fn key(update: &StatusUpdate) -> UpdateKey {
+    let StatusUpdate { framework_id, status, latest } = update;
+    (framework_id.clone(), status.task_id.clone(), status.uuid, status.at, [status.state, *latest])
 }
 
 /// Where a status goes.
@@ -94,7 +105,7 @@ impl Tasks {
     /// A status that the log must have. What waits already is not taken twice.
     pub(super) fn report(&mut self, agent_id: &AgentId, update: StatusUpdate) {
         let report = self.reports.entry(agent_id.clone()).or_default();
-        if !report.updates.contains(&update) {
+        if report.queued.insert(key(&update)) {
             report.updates.push_back(update);
         }
         self.wait(agent_id);
@@ -125,7 +136,9 @@ impl Tasks {
         let Some(report) = self.reports.get_mut(agent_id) else { return };
         let Some((updates, exited)) = report.proposed.take() else { return };
         self.proposed = self.proposed.saturating_sub(1);
-        report.updates.drain(..updates.min(report.updates.len()));
+        for update in report.updates.drain(..updates.min(report.updates.len())) {
+            report.queued.remove(&key(&update));
+        }
         report.exited.drain(..exited.min(report.exited.len()));
         if report.updates.is_empty() && report.exited.is_empty() {
             self.reports.remove(agent_id);
@@ -214,7 +227,8 @@ impl Report {
         }
         // An executor's end comes after the last words on its tasks.
         let is_all = updates.len() == self.updates.len();
-        let exited = if is_all { self.exited.clone() } else { Vec::new() };
+        let room = if is_all { UPDATES_PER_COMMAND_MAX } else { 0 };
+        let exited: Vec<ExecutorExit> = self.exited.iter().take(room).cloned().collect();
         self.proposed = Some((updates.len(), exited.len()));
         let kind = CommandKind::UpdateTasks { agent_id: agent_id.clone(), updates, exited };
         propose(Origin::Tasks(agent_id.clone()), kind)

@@ -2,7 +2,7 @@
 //! agent. Form is `resources::validate`'s matter, arithmetic `resources::conversion`'s. `apply`,
 //! the early check and the dry run all end here. Next: `transactions.rs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use resources::collection::Resources;
@@ -138,7 +138,7 @@ impl Agent {
         if unknown.is_empty() {
             return Ok(found);
         }
-        let available = unknown.iter().filter_map(|volume| self.instead_of(volume)).collect();
+        let available = self.instead_of(&unknown);
         let agent_id = self.id.clone();
         Err(Rejection::VolumesNotFound { agent_id, volumes: unknown, available })
     }
@@ -166,19 +166,24 @@ impl Agent {
         [stored].into_iter().find(|_| self.total.contains_one(volume))
     }
 
-    /// A volume of the same name, the whole of an indivisible disk, or what there is of the same
-    /// kind.
-    fn instead_of(&self, wanted: &Resource) -> Option<Resource> {
-        let held = match wanted.reservation_role().zip(wanted.volume_id()) {
-            Some((role, id)) => self.total.find_volume(role, id)?,
-            None if wanted.is_indivisible() => self.total.iter().find(|held| {
-                held.disk == wanted.disk
-                    && held.name == wanted.name
-                    && held.reservations == wanted.reservations
-            })?,
-            None => self.total.counterpart(wanted)?,
-        };
-        self.free(std::slice::from_ref(held)).iter().next().cloned()
+    /// For each wanted resource, what is free of: the volume of the same name, the whole of an
+    /// indivisible disk, or the entry of the same kind.
+    fn instead_of(&self, wanted: &[Resource]) -> Vec<Resource> {
+        let key = |it: &Resource| (it.disk.clone(), it.name.clone(), it.reservations.clone());
+        let name = |it: &Resource| it.reservation_role().cloned().zip(it.volume_id().cloned());
+        let mut disks = BTreeMap::new();
+        if wanted.iter().any(|it| name(it).is_none() && it.is_indivisible()) {
+            for held in self.total.iter().filter(|held| held.is_indivisible()) {
+                disks.entry(key(held)).or_insert(held);
+            }
+        }
+        let held = wanted.iter().filter_map(|wanted| match name(wanted) {
+            Some((role, id)) => self.total.find_volume(&role, &id),
+            None if wanted.is_indivisible() => disks.get(&key(wanted)).copied(),
+            None => self.total.counterpart(wanted),
+        });
+        held.filter_map(|held| self.free(std::slice::from_ref(held)).iter().next().cloned())
+            .collect()
     }
 
     /// Why an operation does not apply to what is free.
@@ -206,7 +211,7 @@ impl Agent {
         let wanted = self.missing(operation, first);
         Rejection::Insufficient {
             agent_id,
-            available: wanted.iter().filter_map(|wanted| self.instead_of(wanted)).collect(),
+            available: self.instead_of(&wanted),
             blocked_by: self.blocked_by(&wanted),
             volumes: self.volumes_on(&wanted),
             tasks: Vec::new(),
@@ -231,13 +236,13 @@ impl Agent {
 
     /// Unconfirmed operations that took something of what is wanted, and still have it.
     fn blocked_by(&self, wanted: &[Resource]) -> Vec<OperationId> {
+        let wanted: Resources = wanted.iter().collect();
+        let overlaps = |took: &Resource| {
+            let wanted = wanted.counterpart(took).filter(|_| !took.value.is_empty());
+            wanted.is_some_and(|wanted| took.value.subtract(&wanted.value) != took.value)
+        };
         let holds = |operation: &Operation| {
-            let took: Resources = operation.consumed().into_iter().collect();
-            let overlaps = |wanted: &Resource| {
-                took.counterpart(wanted)
-                    .is_some_and(|took| took.value.subtract(&wanted.value) != took.value)
-            };
-            wanted.iter().any(overlaps)
+            operation.consumed().iter().any(overlaps)
                 && operation.converted().iter().any(|made| self.total.counterpart(made).is_some())
         };
         // Those who use something are named as tasks.
@@ -249,21 +254,18 @@ impl Agent {
 
     /// Volumes that lie on the wanted disk.
     fn volumes_on(&self, wanted: &[Resource]) -> Vec<Resource> {
-        let disks: Vec<&Resource> = wanted
+        let place = |it: &Resource| {
+            (it.reservations.clone(), it.disk_source().cloned(), it.provider_id.clone())
+        };
+        let disks: BTreeSet<_> = wanted
             .iter()
             .filter(|r| r.name == "disk" && r.is_reserved() && !r.is_persistent_volume())
+            .map(place)
             .collect();
         if disks.is_empty() {
             return Vec::new();
         }
-        let lies_on = |volume: &&Resource| {
-            disks.iter().any(|disk| {
-                disk.reservations == volume.reservations
-                    && disk.disk_source() == volume.disk_source()
-                    && disk.provider_id == volume.provider_id
-            })
-        };
-        let volumes = self.total.volumes().filter(lies_on);
+        let volumes = self.total.volumes().filter(|volume| disks.contains(&place(volume)));
         volumes.take(limits::BLOCKING_OBJECTS_MAX).cloned().collect()
     }
 }

@@ -2,7 +2,7 @@
 //! now, and who has reserved what is missing. Asks the early check of `dry_run.rs`, and writes
 //! nothing. Next: `reservations.rs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use resources::id::{AgentId, Principal};
 use resources::operation::Operation;
@@ -45,7 +45,8 @@ impl State {
     fn reserved_of_missing(&self, agent_id: &AgentId, rejection: &Rejection) -> Vec<Resource> {
         let Rejection::Insufficient { wanted, .. } = rejection.root() else { return Vec::new() };
         let Some(agent) = self.agent(agent_id) else { return Vec::new() };
-        let is_missing = |held: &Resource| wanted.iter().any(|wanted| wanted.name == held.name);
+        let names: BTreeSet<&str> = wanted.iter().map(|wanted| wanted.name.as_str()).collect();
+        let is_missing = |held: &Resource| names.contains(held.name.as_str());
         let reserved = agent.total.iter().filter(|held| held.is_reserved() && is_missing(held));
         reserved.take(limits::BLOCKING_OBJECTS_MAX).cloned().collect()
     }

@@ -7,10 +7,12 @@ mod launch;
 mod operate;
 mod refuse;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use resources::collection::Resources;
 use resources::id::OperationId;
+use resources::opaque::Opaque;
 use resources::resource::Resource;
 use resources::task::{StatusReason, TaskState};
 
@@ -34,6 +36,8 @@ struct Judge<'a> {
     accept: &'a Accept,
     agent: Arc<Agent>,
     framework: Arc<Framework>,
+    /// Its info as agents get it, shared by all launches of the call.
+    framework_info: Opaque,
     /// What is left of the offers, as the steps before have changed it.
     remaining: Resources,
     /// Volumes that were resized and what was cut off: no later step may use them.
@@ -42,6 +46,8 @@ struct Judge<'a> {
     shared: Resources,
     /// Operations that became orders.
     records: Vec<Arc<OperationRecord>>,
+    /// The records that have an id of the framework, by their name.
+    named: BTreeMap<OperationId, Arc<OperationRecord>>,
     /// Number of the last order of this ACCEPT.
     given: u64,
     effects: Vec<Effect>,
@@ -97,11 +103,13 @@ impl State {
             name,
             accept,
             agent,
+            framework_info: framework.info.named(&framework.id),
             framework,
             remaining: offered.clone(),
             set_aside: Resources::new(),
             shared: Resources::new(),
             records: Vec::new(),
+            named: BTreeMap::new(),
             given: 0,
             effects: Vec::new(),
         };

@@ -30,4 +30,5 @@ pub const QUICK_DIGESTS: u32 = 9;
 /// - An agent that is ahead of the log is admitted as diverged, and the alarm about its differences
 ///   names only the first few (`reconcile.rs`).
 /// - Agents are bound to principals (`agent_principal.rs`).
+/// - The message of a refused task quotes at most 16 resources (`judge/launch.rs`).
 pub const HARDENING: u32 = 10;

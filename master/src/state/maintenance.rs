@@ -3,7 +3,7 @@
 //! agents' offers say when it goes. What an agent of a machine that is down has reserved and
 //! created stays on record; its tasks are lost. Next: `operations.rs`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -29,9 +29,17 @@ pub struct Maintenance {
     /// Machines of the schedule that are down.
     #[serde(default)]
     pub down: BTreeSet<MachineId>,
+    /// The position and time of each draining machine, derived by [`Self::reindex`].
+    #[serde(skip)]
+    index: BTreeMap<MachineId, (usize, Unavailability)>,
 }
 
 impl Maintenance {
+    /// Must follow every change and every deserialization.
+    pub(super) fn reindex(&mut self) {
+        let draining = self.draining().enumerate();
+        self.index = draining.map(|(at, (machine, time))| (machine.clone(), (at, *time))).collect();
+    }
     /// Whether nothing is scheduled.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -97,6 +105,11 @@ impl fmt::Display for MaintenanceUpdate {
     }
 }
 
+/// The machine ids that match an agent.
+fn ids_of(agent: &AgentInfo) -> impl Iterator<Item = MachineId> + use<> {
+    MachineId::of_agent(&agent.hostname, &agent.host)
+}
+
 fn refuse(refusal: MaintenanceRefusal) -> Rejection {
     Rejection::Maintenance { refusal }
 }
@@ -111,15 +124,17 @@ impl State {
     /// When an agent's machine is out of service, if that is scheduled and it is not down.
     #[must_use]
     pub fn unavailability(&self, agent: &AgentInfo) -> Option<Unavailability> {
-        let mut draining = self.maintenance.draining();
-        let found = draining.find(|(machine, _)| machine.has(&agent.hostname, &agent.host));
-        found.map(|(_, unavailability)| *unavailability)
+        let index = &self.maintenance.index;
+        if index.is_empty() {
+            return None;
+        }
+        let found = ids_of(agent).filter_map(|machine| index.get(&machine));
+        found.min_by_key(|(at, _)| *at).map(|(_, unavailability)| *unavailability)
     }
     /// The machine of an agent, if it is down.
     #[must_use]
     pub fn machine_down(&self, agent: &AgentInfo) -> Option<&MachineId> {
-        let mut down = self.maintenance.down.iter();
-        down.find(|machine| machine.has(&agent.hostname, &agent.host))
+        ids_of(agent).find_map(|machine| self.maintenance.down.get(&machine))
     }
     fn agents_of(&self, is_meant: impl Fn(&AgentInfo) -> bool) -> Vec<AgentId> {
         let meant = self.agents().filter(|agent| is_meant(&agent.info));
@@ -175,32 +190,31 @@ impl State {
         match update {
             MaintenanceUpdate::Schedule(windows) => {
                 let before = Arc::clone(&self.maintenance);
-                Arc::make_mut(&mut self.maintenance).windows.clone_from(windows);
-                let is_on = |list: &Maintenance, info: &AgentInfo| {
-                    let mut machines = list.machines();
-                    machines.any(|(machine, _)| machine.has(&info.hostname, &info.host))
-                };
-                let moved =
-                    self.agents_of(|info| is_on(&before, info) || is_on(&self.maintenance, info));
+                let maintenance = Arc::make_mut(&mut self.maintenance);
+                maintenance.windows.clone_from(windows);
+                maintenance.reindex();
+                let both = before.machines().chain(self.maintenance.machines());
+                let both: BTreeSet<&MachineId> = both.map(|(machine, _)| machine).collect();
+                let moved = self.agents_of(|info| ids_of(info).any(|id| both.contains(&id)));
                 vec![Effect::Change(Change::MaintenanceScheduled(moved))]
             }
             MaintenanceUpdate::Start(machines) => {
                 let maintenance = Arc::make_mut(&mut self.maintenance);
                 maintenance.down.extend(machines.iter().cloned());
-                let gone = self.agents_of(|info| {
-                    machines.iter().any(|machine| machine.has(&info.hostname, &info.host))
-                });
+                maintenance.reindex();
+                let started: BTreeSet<&MachineId> = machines.iter().collect();
+                let gone = self.agents_of(|info| ids_of(info).any(|id| started.contains(&id)));
                 self.shut_down_agents(now, &gone)
             }
             MaintenanceUpdate::Stop(machines) => {
                 let maintenance = Arc::make_mut(&mut self.maintenance);
-                for machine in machines {
-                    maintenance.down.remove(machine);
-                    for window in &mut maintenance.windows {
-                        window.machines.retain(|other| other != machine);
-                    }
+                let stopped: BTreeSet<&MachineId> = machines.iter().collect();
+                maintenance.down.retain(|machine| !stopped.contains(machine));
+                for window in &mut maintenance.windows {
+                    window.machines.retain(|machine| !stopped.contains(machine));
                 }
                 maintenance.windows.retain(|window| !window.machines.is_empty());
+                maintenance.reindex();
                 vec![Effect::Change(Change::MachinesUp(machines.clone()))]
             }
         }

@@ -7,12 +7,12 @@ pub mod leases;
 pub mod purges;
 mod reclaim;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use resources::id::FrameworkId;
 use resources::operation::Operation;
 use resources::persistent::PersistentMap;
-use resources::resource::Resource;
+use resources::resource::{Reservation, Resource};
 use resources::stack::Stack;
 
 use self::leases::Lease;
@@ -62,17 +62,45 @@ impl Agent {
         self.under(stack).next().is_some()
     }
 
+    /// The stacks for which [`Self::holds`] is false, found in one pass over the volumes.
+    fn vacant<'a>(&self, stacks: impl Iterator<Item = &'a Stack>) -> BTreeSet<Stack> {
+        let mut vacant: BTreeMap<&[Reservation], &Stack> =
+            stacks.map(|stack| (&stack[..], stack)).collect();
+        let mut seen = BTreeSet::new();
+        for like in self.base.iter() {
+            if vacant.is_empty() {
+                break;
+            }
+            if seen.insert(&like.name) {
+                vacant.retain(|_, stack| self.total.under(stack, like).is_empty());
+            }
+        }
+        for volume in self.total.volumes() {
+            if vacant.is_empty() {
+                break;
+            }
+            for depth in 0..=volume.reservations.len() {
+                vacant.remove(&volume.reservations[..depth]);
+            }
+        }
+        vacant.into_values().cloned().collect()
+    }
+
     /// The reservations that a framework's operation is about to begin.
-    pub(super) fn begun_by(&self, stamp: &Stamp<'_>, operation: &Operation) -> Vec<Stack> {
+    pub(super) fn begun_by(&self, stamp: &Stamp<'_>, operation: &Operation) -> BTreeSet<Stack> {
         let (Some(_), Operation::Reserve { resources, .. }) = (stamp.framework, operation) else {
-            return Vec::new();
+            return BTreeSet::new();
         };
-        let stacks = resources.iter().map(|resource| &resource.reservations);
-        stacks.filter(|stack| !self.holds(stack)).cloned().collect()
+        self.vacant(resources.iter().map(|resource| &resource.reservations))
     }
 
     /// Follows an order that the total has just taken.
-    pub(super) fn follow_terms(&mut self, stamp: &Stamp<'_>, order: &Operation, begun: &[Stack]) {
+    pub(super) fn follow_terms(
+        &mut self,
+        stamp: &Stamp<'_>,
+        order: &Operation,
+        begun: &BTreeSet<Stack>,
+    ) {
         self.follow_claims(order);
         let maker = stamp.framework.map(|(id, _)| id);
         match order {
@@ -107,12 +135,13 @@ impl Agent {
     /// Drops the terms of those reservations of which these resources were the last.
     fn forget_ended(&mut self, taken: &[Resource]) {
         self.forget_creators(taken);
-        for stack in taken.iter().map(|resource| &resource.reservations) {
-            let has_terms = self.reserver(stack).is_some() || self.lease(stack).is_some();
-            if has_terms && !self.holds(stack) {
-                self.tenure.reservers.remove_mut(stack);
-                self.tenure.leases.remove_mut(stack);
-            }
+        let has_terms =
+            |stack: &&Stack| self.reserver(stack).is_some() || self.lease(stack).is_some();
+        let stacks = taken.iter().map(|resource| &resource.reservations);
+        let ended = self.vacant(stacks.filter(has_terms));
+        for stack in &ended {
+            self.tenure.reservers.remove_mut(stack);
+            self.tenure.leases.remove_mut(stack);
         }
     }
 

@@ -40,7 +40,8 @@ impl Agent {
         }
         let mut touched = operation.consumed();
         touched.extend(operation.converted());
-        self.free(&touched).check(operation)
+        // Of the used ports and items only those that the operation names matter.
+        part(&self.total, &touched).available(&self.used.overlap(&touched)).check(operation)
     }
 
     /// Whether all of this is confirmed.

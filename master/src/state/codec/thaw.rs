@@ -198,7 +198,10 @@ impl Reader {
                 self.state.quotas.insert_mut(role, Arc::new(quota));
             }
             Row::Weight { role, weight } => self.state.weights.insert_mut(role, weight),
-            Row::Maintenance(there) => self.state.maintenance = Arc::new(*there),
+            Row::Maintenance(mut there) => {
+                there.reindex();
+                self.state.maintenance = Arc::new(*there);
+            }
             Row::Acls(text) => self.state.acls = Some(text),
             Row::Guarded(role) => self.state.guarded_roles.insert(role),
             Row::Purge(purge) => self.state.purges.insert_mut(purge.id, *purge),

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use resources::brief;
 use resources::collection::Resources;
 use resources::id::{ExecutorId, TaskId};
 use resources::operation::Operation;
@@ -16,6 +17,7 @@ use super::super::agents::Agent;
 use super::super::command::{Change, Effect, Notice};
 use super::super::rejection::{Rejection, list};
 use super::super::tasks::{Executor, TaskRow, launched, said_by_master};
+use super::super::{level, limits};
 use super::Judge;
 
 impl Judge<'_> {
@@ -85,7 +87,7 @@ impl Judge<'_> {
         });
         Launch {
             framework_id: self.framework.id.clone(),
-            framework: self.framework.info.named(&self.framework.id),
+            framework: self.framework_info.clone(),
             role: self.accept.role.clone(),
             executor,
             is_executor_new,
@@ -150,10 +152,20 @@ impl Judge<'_> {
         if self.remaining.contains(&needed) {
             return Ok(());
         }
-        let wanted: Vec<Resource> = needed.iter().cloned().collect();
-        let there: Vec<Resource> = self.remaining.iter().cloned().collect();
-        let (wanted, there) = (list(&wanted), list(&there));
+        let (wanted, there) = (self.quoted(&needed), self.quoted(&self.remaining));
         Err(format!("task wants more resources ({wanted}) than available ({there})"))
+    }
+
+    /// A set for a task's status message. Every refused task gets a copy, so it must stay short.
+    fn quoted(&self, set: &Resources) -> String {
+        if self.state.level() < level::HARDENING || set.is_empty() {
+            return list(&set.iter().cloned().collect::<Vec<_>>());
+        }
+        let mut resources = set.iter();
+        let first = resources.by_ref().take(limits::BLOCKING_OBJECTS_MAX);
+        let mut parts: Vec<String> = first.map(|it| brief::resource(it).to_string()).collect();
+        parts.extend(resources.next().map(|_| "…".to_owned()));
+        parts.join("; ")
     }
 
     /// One name is one executor: with an equal one the task joins it.

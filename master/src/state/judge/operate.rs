@@ -49,10 +49,7 @@ impl Judge<'_> {
 
     fn known_operation(&self, own_id: &OperationId) -> Option<Arc<OperationRecord>> {
         let id = self.framework.operations.get(own_id)?;
-        let mut own = self.records.iter();
-        own.find(|record| record.operation_id == *id)
-            .or_else(|| self.state.operations.get(id))
-            .cloned()
+        self.named.get(id).or_else(|| self.state.operations.get(id)).cloned()
     }
 
     /// Every check, and the step on what is left of the offers.
@@ -112,7 +109,8 @@ impl Judge<'_> {
         let record = self.order(&name, own_id, operation)?;
         if let Some(own_id) = own_id {
             let framework = Arc::make_mut(&mut self.framework);
-            framework.operations.insert_mut(own_id.clone(), name);
+            framework.operations.insert_mut(own_id.clone(), name.clone());
+            self.named.insert(name, Arc::clone(&record));
         }
         self.records.push(record);
         Ok(())

@@ -104,13 +104,12 @@ pub fn surplus(state: &State, registration: &Registration) -> Vec<Instruction> {
             });
         }
     }
+    let task_ids: BTreeSet<(&FrameworkId, &str)> =
+        registration.tasks.iter().map(|task| (&task.framework_id, task.task_id.as_str())).collect();
     for name in &registration.executors {
         let is_listed = agent.is_some_and(|agent| agent.executors.contains_key(name));
         // A command's executor goes with its task.
-        let is_command = registration.tasks.iter().any(|task| {
-            task.framework_id == name.framework_id
-                && task.task_id.as_str() == name.executor_id.as_str()
-        });
+        let is_command = task_ids.contains(&(&name.framework_id, name.executor_id.as_str()));
         if state.removed_framework(&name.framework_id) {
             removed.insert(&name.framework_id);
         } else if !is_listed && !is_command {

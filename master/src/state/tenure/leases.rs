@@ -118,7 +118,8 @@ impl State {
         resources: &[Resource],
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let agent = self.known_agent(agent_id)?;
-        let missing = resources.iter().filter(|resource| !agent.holds(&resource.reservations));
+        let vacant = agent.vacant(resources.iter().map(|resource| &resource.reservations));
+        let missing = resources.iter().filter(|resource| vacant.contains(&resource.reservations));
         let wanted: Vec<Resource> = missing.cloned().collect();
         if !wanted.is_empty() {
             let (agent_id, (available, blocked_by, volumes, tasks)) =
