@@ -102,7 +102,7 @@ impl Core {
             Change::FrameworkRemoved(framework_id) => {
                 self.offers.framework_removed(&framework_id);
                 let owed = self.tasks.framework_removed(&framework_id).into_iter();
-                let owed = owed.filter(|_| state.awaits_ends());
+                let owed = owed.filter(|_| state.defers_release());
                 let mut actions: Vec<Action> =
                     owed.filter_map(|(id, ack)| self.sessions.instruct(&id, ack)).collect();
                 self.repeats.forget(&framework_id);

@@ -1,6 +1,7 @@
 //! What ends without a further call: volumes whose time in the trash is over, reservations whose
 //! lease is, and what purges claim. The leader looks for it; whether it is still due the state
-//! decides. The same pass finds agents that are late in confirming the end of a process. Next: `agents.rs`.
+//! decides. The same pass finds agents that are late in confirming the end of a process.
+//! Next: `agents.rs`.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,

@@ -95,7 +95,7 @@ pub(super) fn way(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> W
 /// A word on a task that is not on record: its end was acknowledged, or its framework is gone.
 /// The agent may forget the word, and must end what still runs.
 fn about_stranger(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Instruction> {
-    if !state.awaits_ends() && state.framework(&update.framework_id).is_none() {
+    if !state.defers_release() && state.framework(&update.framework_id).is_none() {
         return vec![Instruction::ShutDownFramework(update.framework_id.clone())];
     }
     state.answer_stranger(agent_id, update).collect()

@@ -207,7 +207,7 @@ impl State {
             Some((process, entry))
         });
         let entries = entries.collect();
-        effects.extend(self.await_ends(agent_id, entries));
+        effects.extend(self.stop_processes(agent_id, entries));
         effects
     }
 

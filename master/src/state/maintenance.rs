@@ -237,7 +237,7 @@ impl State {
                 self.remove_executor(agent_id, name);
             }
             // `endings` has asked them to end already.
-            self.await_ends(agent_id, processes);
+            self.stop_processes(agent_id, processes);
             if let Some(agent) = self.agent_mut(agent_id).filter(|agent| agent.is_counted()) {
                 agent.presence = Presence::Unregistered { at: now.wall };
                 effects.push(Effect::Change(Change::AgentUnregistered(agent_id.clone())));

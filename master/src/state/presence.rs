@@ -178,7 +178,7 @@ impl State {
         // A launch that is still pending starts when the agent is back.
         let processes = self.processes_on(agent_id, |_| true);
         effects.extend(self.end_all_tasks(now, agent_id, &tasks::UNREGISTERED));
-        effects.extend(self.await_ends(agent_id, processes));
+        effects.extend(self.stop_processes(agent_id, processes));
         effects.extend(self.operations_unreachable(agent_id));
         effects.extend(self.agent_lost(agent_id));
         effects.push(Effect::CapacityChanged(agent_id.clone()));

@@ -184,8 +184,8 @@ impl State {
         self.framework(framework_id)?.tasks.get(task_id).map(Arc::as_ref)
     }
     /// What is asked of an agent beside its orders, after them: to end tasks whose end is
-    /// wanted, and stopping processes, and to forget removed frameworks. Derived, at the cost of a look at
-    /// each of its tasks and orders.
+    /// wanted and processes that are stopping, and to forget removed frameworks. Derived, at the
+    /// cost of a look at each of its tasks and orders.
     pub fn instructions(&self, agent_id: &AgentId) -> impl Iterator<Item = Instruction> {
         self.agent(agent_id).map(|agent| self.asked_of(agent)).unwrap_or_default().into_iter()
     }

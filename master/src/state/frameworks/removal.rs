@@ -41,7 +41,7 @@ impl State {
             if let Some(agent) = self.agent_mut(agent_id) {
                 agent.vacate_all_of(id);
             }
-            effects.extend(self.await_ends(agent_id, processes));
+            effects.extend(self.stop_processes(agent_id, processes));
             let shutdown = self.framework_shutdown(agent_id, id);
             effects.extend(shutdown.map(|it| Effect::Instruct(agent_id.clone(), Box::new(it))));
             effects.push(Effect::CapacityChanged(agent_id.clone()));

@@ -54,7 +54,8 @@ impl Lost {
         });
         Self {
             stopped: stopped.map(|(process, _)| process.clone()).collect(),
-            has_unknown: state.awaits_ends() && !unknown_processes(known, registration).is_empty(),
+            has_unknown: state.defers_release()
+                && !unknown_processes(known, registration).is_empty(),
             tasks: tasks.map(|(name, _)| name.clone()).collect(),
             executors: executors.map(|(name, _)| name.clone()).collect(),
         }
@@ -81,7 +82,7 @@ fn unknown_processes(agent: &Agent, registration: &Registration) -> Vec<Process>
 /// [`State::instructions`] asks for their end.
 #[must_use]
 pub fn surplus(state: &State, registration: &Registration) -> Vec<Instruction> {
-    if state.awaits_ends() {
+    if state.defers_release() {
         return Vec::new();
     }
     let is_known = |framework_id: &FrameworkId, task_id: &TaskId| {
@@ -157,9 +158,9 @@ impl State {
         agent_id: &AgentId,
         registration: &Registration,
     ) {
-        let Some(agent) = self.agent(agent_id).filter(|_| self.awaits_ends()) else { return };
+        let Some(agent) = self.agent(agent_id).filter(|_| self.defers_release()) else { return };
         let entry = Stopping { launch: Seq(0), asked_at: Some(self.clock), holds: Vec::new() };
         let unknown = unknown_processes(agent, registration).into_iter();
-        self.await_ends(agent_id, unknown.map(|process| (process, entry.clone())).collect());
+        self.stop_processes(agent_id, unknown.map(|process| (process, entry.clone())).collect());
     }
 }

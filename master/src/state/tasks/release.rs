@@ -32,18 +32,18 @@ impl Task {
 impl State {
     /// Whether resources stay in use until their agent confirms the end of their user.
     #[must_use]
-    pub const fn awaits_ends(&self) -> bool {
+    pub const fn defers_release(&self) -> bool {
         self.level >= level::HARDENING
     }
 
     /// Entries for the executors and live tasks of an agent's frameworks that `wanted` selects.
-    /// The caller drops their records, then passes the entries to [`Self::await_ends`].
+    /// The caller drops their records, then passes the entries to [`Self::stop_processes`].
     pub(in crate::state) fn processes_on(
         &self,
         agent_id: &AgentId,
         wanted: impl Fn(&FrameworkId) -> bool,
     ) -> Vec<(Process, Stopping)> {
-        let Some(agent) = self.agent(agent_id).filter(|_| self.awaits_ends()) else {
+        let Some(agent) = self.agent(agent_id).filter(|_| self.defers_release()) else {
             return Vec::new();
         };
         let executors = agent.executors.values().filter(|it| wanted(&it.framework_id));
@@ -73,7 +73,7 @@ impl State {
     }
 
     /// Adds these entries, and returns the instructions that end their processes.
-    pub(in crate::state) fn await_ends(
+    pub(in crate::state) fn stop_processes(
         &mut self,
         agent_id: &AgentId,
         entries: Vec<(Process, Stopping)>,
@@ -108,7 +108,7 @@ impl State {
     /// that framework's tasks, so the instruction waits until all of them have ended.
     #[must_use]
     pub fn framework_shutdown(&self, agent_id: &AgentId, id: &FrameworkId) -> Option<Instruction> {
-        let is_awaited = self.agent(agent_id).is_some_and(|agent| agent.awaits_framework(id));
+        let is_awaited = self.agent(agent_id).is_some_and(|agent| agent.has_stopping_of(id));
         let is_due = self.removed_framework(id) && !is_awaited;
         is_due.then(|| Instruction::ShutDownFramework(id.clone()))
     }
@@ -121,7 +121,7 @@ impl State {
         change: impl FnOnce(&mut Task),
     ) -> Vec<Effect> {
         let task = |state: &Self| state.task(&name.framework_id, &name.task_id).map(Task::is_ended);
-        let was_live = self.awaits_ends() && task(self) == Some(false);
+        let was_live = self.defers_release() && task(self) == Some(false);
         let mut effects = self.change_task(name, change).unwrap_or_default();
         if was_live && task(self) == Some(true) {
             effects.extend(self.retain_volumes(name).unwrap_or_default());

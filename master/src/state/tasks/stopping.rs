@@ -120,7 +120,7 @@ impl Agent {
     }
 
     /// Whether the end of any process of this framework is awaited.
-    pub(in crate::state) fn awaits_framework(&self, id: &FrameworkId) -> bool {
+    pub(in crate::state) fn has_stopping_of(&self, id: &FrameworkId) -> bool {
         let prefix = [id.as_str().as_bytes(), &[0]].concat();
         self.stopping.starting_with(&prefix).next().is_some()
     }
