@@ -25,8 +25,7 @@ use super::operations::OperationRecord;
 use super::presence::Presence;
 use super::reconcile::{Comparison, Held, Naming, Reregistered, compare, surplus};
 use super::rejection::{RegistrationRefusal, Rejection};
-use super::safeguards::{Safeguard, VolumeName};
-use super::tasks::{Executor, Process, Stopping, TaskName, once_per_agent};
+use super::tasks::{Executor, StoppingTable, TaskName, once_per_agent};
 use super::tenure::Tenure;
 use super::{Moment, State};
 
@@ -76,8 +75,6 @@ pub struct Agent {
     pub adopts: Option<Box<Held>>,
     /// Volumes whose directory is missing or not the one that was made.
     pub unavailable: Vec<Resource>,
-    /// Volumes that are not destroyed like others.
-    pub(super) safeguards: PersistentMap<VolumeName, Safeguard>,
     /// On which terms its reservations and volumes are held.
     pub(super) tenure: Shared<Tenure>,
     /// What tasks that have not ended and executors use; a shared volume has a share for each.
@@ -89,7 +86,7 @@ pub struct Agent {
     /// Executors other than those of commands.
     pub executors: PersistentMap<ExecutorName, Arc<Executor>>,
     /// Processes whose end it has yet to confirm. Their resources are part of `used`.
-    pub stopping: Trie<Process, Arc<Stopping>>,
+    pub stopping: StoppingTable,
 }
 
 impl Agent {
@@ -118,13 +115,12 @@ impl Agent {
             resource_version: now.index.0,
             adopts: None,
             unavailable: registration.unavailable.clone(),
-            safeguards: PersistentMap::default(),
             tenure: Shared::default(),
             used: Resources::new(),
             used_by: PersistentMap::default(),
             tasks: Trie::default(),
             executors: PersistentMap::default(),
-            stopping: Trie::default(),
+            stopping: StoppingTable::default(),
         }
     }
 

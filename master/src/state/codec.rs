@@ -347,7 +347,12 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
         resource_version: agent.resource_version,
         unavailable: agent.unavailable.clone(),
         adopts: agent.adopts.as_deref().copied(),
-        safeguards: agent.safeguards.iter().map(|(name, of)| (name.clone(), of.clone())).collect(),
+        safeguards: agent
+            .tenure
+            .safeguards
+            .iter()
+            .map(|(name, of)| (name.clone(), of.clone()))
+            .collect(),
     };
     let confirmed = agent
         .confirmed

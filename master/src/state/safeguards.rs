@@ -112,12 +112,16 @@ impl Agent {
     /// The safeguard of a volume, if it has one.
     #[must_use]
     pub fn safeguard(&self, volume: &Resource) -> Option<&Safeguard> {
-        if self.safeguards.is_empty() { None } else { self.safeguards.get(&name_of(volume)?) }
+        if self.tenure.safeguards.is_empty() {
+            None
+        } else {
+            self.tenure.safeguards.get(&name_of(volume)?)
+        }
     }
 
     /// Volumes in the trash, and until when they can be restored.
     pub fn trash(&self) -> impl Iterator<Item = (&VolumeName, Timestamp)> {
-        self.safeguards.iter().filter_map(|(name, safeguard)| match safeguard {
+        self.tenure.safeguards.iter().filter_map(|(name, safeguard)| match safeguard {
             Safeguard::Protected => None,
             Safeguard::Trashed { until, .. } => Some((name, *until)),
         })
@@ -149,13 +153,13 @@ impl Agent {
     /// A volume that is made or destroyed has no safeguard: neither one of an earlier volume of
     /// its name, nor one that outlives it.
     pub(super) fn drop_safeguards(&mut self, operation: &Operation) {
-        if self.safeguards.is_empty() {
+        if self.tenure.safeguards.is_empty() {
             return;
         }
         match operation {
             Operation::Create { volumes } | Operation::Destroy { volumes } => {
                 for name in volumes.iter().filter_map(name_of) {
-                    self.safeguards.remove_mut(&name);
+                    self.tenure.safeguards.remove_mut(&name);
                 }
             }
             Operation::Reserve { .. }
@@ -167,15 +171,15 @@ impl Agent {
     }
 
     fn take_care(&mut self, name: VolumeName, care: Care, (now, by): (Moment, Option<&Principal>)) {
-        let held = self.safeguards.get(&name).map(Safeguard::kind);
+        let held = self.tenure.safeguards.get(&name).map(Safeguard::kind);
         match (care, held) {
-            (Care::Protect, _) => self.safeguards.insert_mut(name, Safeguard::Protected),
+            (Care::Protect, _) => self.tenure.safeguards.insert_mut(name, Safeguard::Protected),
             (Care::Trash { grace }, _) => {
                 let (until, principal) = (now.clock + grace, by.cloned());
-                self.safeguards.insert_mut(name, Safeguard::Trashed { until, principal });
+                self.tenure.safeguards.insert_mut(name, Safeguard::Trashed { until, principal });
             }
             (Care::Unprotect, Some(Guard::Protected)) | (Care::Restore, Some(Guard::Trashed)) => {
-                self.safeguards.remove_mut(&name);
+                self.tenure.safeguards.remove_mut(&name);
             }
             (Care::Unprotect | Care::Restore, _) => {}
         }
@@ -220,12 +224,12 @@ impl State {
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let nothing = Ok((Response::Done, Vec::new()));
         let Some(agent) = self.agent_mut(agent_id) else { return nothing };
-        let principal = match agent.safeguards.get(name) {
+        let principal = match agent.tenure.safeguards.get(name) {
             Some(Safeguard::Trashed { until, principal }) if *until == witness => principal.clone(),
             Some(Safeguard::Trashed { .. } | Safeguard::Protected) | None => return nothing,
         };
         let Some(volume) = agent.total.find_volume(&name.0, &name.1).cloned() else {
-            agent.safeguards.remove_mut(name);
+            agent.tenure.safeguards.remove_mut(name);
             return nothing;
         };
         let destroy = Operation::Destroy { volumes: vec![volume] };

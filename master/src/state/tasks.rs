@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::record::{Task, TaskKind, TaskRow};
 pub(super) use self::release::launched;
-pub use self::stopping::{Hold, Process, Stopping};
+pub use self::stopping::{Hold, Process, Stopping, StoppingTable};
 pub(super) use self::updates::once_per_agent;
 
 /// A task of a framework: its id is the framework's own.

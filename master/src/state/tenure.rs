@@ -20,7 +20,7 @@ use self::purges::{Claim, PurgeId};
 pub use self::reclaim::Reclaimed;
 use super::agents::Agent;
 use super::operations::Stamp;
-use super::safeguards::{VolumeName, name_of};
+use super::safeguards::{Safeguard, VolumeName, name_of};
 
 /// The terms of one agent. What an operator made for ever has no entry anywhere.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,6 +31,8 @@ pub(super) struct Tenure {
     pub(super) creators: PersistentMap<VolumeName, FrameworkId>,
     pub(super) leases: PersistentMap<Stack, Lease>,
     pub(super) claims: PersistentMap<PurgeId, Claim>,
+    /// Protected and trashed volumes. Snapshots have them in the agent's own row.
+    pub(super) safeguards: PersistentMap<VolumeName, Safeguard>,
 }
 
 impl Agent {

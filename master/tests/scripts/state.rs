@@ -248,7 +248,7 @@ impl Play {
         let agent = self.state.agent(id).unwrap();
         let by = agent.used_by.iter().map(|((id, role), used)| format!("{id} as {role}: {used}"));
         let executors = agent.executors.keys().map(|name| format!("executor {name}"));
-        let stopping = agent.stopping.keys().map(|process| format!("stopping {process}"));
+        let stopping = agent.stopping.iter().map(|(process, _)| format!("stopping {process}"));
         let mut lines: Vec<String> = by.chain(executors).chain(stopping).collect();
         lines.push(format!("unconfirmed {}", agent.unconfirmed()));
         lines

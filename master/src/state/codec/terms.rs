@@ -25,7 +25,7 @@ pub(super) enum TenureRow {
 }
 
 pub(super) fn rows(tenure: &Tenure) -> impl Iterator<Item = TenureRow> {
-    let Tenure { reservers, creators, leases, claims } = tenure;
+    let Tenure { reservers, creators, leases, claims, safeguards: _ } = tenure;
     let reservers = reservers.iter().map(|(it, id)| TenureRow::Reserver(it.clone(), id.clone()));
     let creators = creators.iter().map(|(it, id)| TenureRow::Creator(it.clone(), id.clone()));
     let leases = leases.iter().map(|(stack, lease)| TenureRow::Lease(stack.clone(), *lease));

@@ -22,7 +22,7 @@ use crate::state::forgotten::Forgotten;
 use crate::state::gone::Gone;
 use crate::state::keys::KeyTable;
 use crate::state::operations::OperationRecord;
-use crate::state::tasks::{Executor, Stopping};
+use crate::state::tasks::{Executor, Stopping, StoppingTable};
 use crate::state::tenure::Tenure;
 use crate::state::transactions::TransactionRecord;
 use crate::state::{LEVEL, State};
@@ -338,13 +338,12 @@ impl OpenAgent {
             resource_version: row.resource_version,
             unavailable: row.unavailable,
             adopts: row.adopts.map(Box::new),
-            safeguards: row.safeguards.into_iter().collect(),
-            tenure: tenure.into(),
+            tenure: Tenure { safeguards: row.safeguards.into_iter().collect(), ..tenure }.into(),
             used: Resources::new(),
             used_by: PersistentMap::default(),
             tasks: Trie::default(),
             executors: PersistentMap::default(),
-            stopping: Trie::default(),
+            stopping: StoppingTable::default(),
         };
         for executor in executors {
             if agent.executors.contains_key(&executor.name()) {

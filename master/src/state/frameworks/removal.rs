@@ -115,7 +115,7 @@ impl Agent {
             self.used.subtract_all(&used);
             self.used_by.remove_mut(&key);
         }
-        for (process, entry) in &self.stopping.clone() {
+        for (process, entry) in self.stopping.clone().iter() {
             for hold in entry.holds.iter().filter(|_| process.framework_id() == id) {
                 self.occupy((id, &hold.role), &hold.resources);
             }

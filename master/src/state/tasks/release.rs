@@ -162,7 +162,7 @@ impl State {
         }
         drop(tasks);
         let now = self.clock;
-        Arc::make_mut(self.agent_mut(agent_id)?.stopping.get_mut(&process)?).asked_at = Some(now);
+        self.agent_mut(agent_id)?.stopping.get_mut(&process)?.asked_at = Some(now);
         Some(Effect::Instruct(agent_id.clone(), Box::new(process.stop())))
     }
 

@@ -12,7 +12,7 @@ use resources::resource::Resource;
 use resources::role::Role;
 use resources::task::ExecutorName;
 use resources::time::Timestamp;
-use resources::trie::TrieKey;
+use resources::trie::{Trie, TrieKey};
 use serde::{Deserialize, Serialize};
 
 use super::super::agents::Agent;
@@ -93,6 +93,43 @@ pub struct Hold {
     pub resources: Arc<[Resource]>,
 }
 
+/// The stopping processes of an agent. It takes one word while it is empty, as it nearly always is.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StoppingTable(Option<Box<Trie<Process, Arc<Stopping>>>>);
+
+impl StoppingTable {
+    /// Whether no process is stopping.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+    /// All entries, ordered by framework.
+    pub fn iter(&self) -> impl Iterator<Item = (&Process, &Stopping)> {
+        self.0.iter().flat_map(|table| table.iter()).map(|(process, entry)| (process, &**entry))
+    }
+    fn values(&self) -> impl Iterator<Item = &Stopping> {
+        self.iter().map(|(_, entry)| entry)
+    }
+    pub(in crate::state) fn get(&self, process: &Process) -> Option<&Stopping> {
+        self.0.as_ref()?.get(process).map(Arc::as_ref)
+    }
+    pub(in crate::state) fn contains_key(&self, process: &Process) -> bool {
+        self.get(process).is_some()
+    }
+    pub(super) fn get_mut(&mut self, process: &Process) -> Option<&mut Stopping> {
+        self.0.as_mut()?.get_mut(process).map(Arc::make_mut)
+    }
+    fn remove(&mut self, process: &Process) -> Option<Stopping> {
+        let table = self.0.as_mut()?;
+        let entry = Arc::clone(table.get(process)?);
+        table.remove(process);
+        if table.is_empty() {
+            self.0 = None;
+        }
+        Some(Arc::unwrap_or_clone(entry))
+    }
+}
+
 impl Agent {
     /// Whether a process runs here whose resources the log does not know.
     #[must_use]
@@ -122,7 +159,7 @@ impl Agent {
     /// Whether the end of any process of this framework is awaited.
     pub(in crate::state) fn has_stopping_of(&self, id: &FrameworkId) -> bool {
         let prefix = [id.as_str().as_bytes(), &[0]].concat();
-        self.stopping.starting_with(&prefix).next().is_some()
+        self.stopping.0.as_ref().is_some_and(|table| table.starting_with(&prefix).next().is_some())
     }
 
     /// The tasks of all stopping processes, each with its resources if they are known.
@@ -149,22 +186,21 @@ impl Agent {
         for hold in &entry.holds {
             self.occupy((process.framework_id(), &hold.role), &hold.resources);
         }
-        match self.stopping.get_mut(&process).map(Arc::make_mut) {
+        match self.stopping.get_mut(&process) {
             Some(known) => {
                 known.asked_at = known.asked_at.or(entry.asked_at);
                 known.holds.extend(entry.holds);
             }
-            None => self.stopping.insert(process, Arc::new(entry)),
+            None => self.stopping.0.get_or_insert_default().insert(process, Arc::new(entry)),
         }
     }
 
     /// Removes an entry and frees its resources.
     pub(in crate::state) fn remove_stopping(&mut self, process: &Process) -> Option<Stopping> {
-        let entry = self.stopping.get(process).cloned()?;
-        self.stopping.remove(process);
+        let entry = self.stopping.remove(process)?;
         for hold in &entry.holds {
             self.vacate((process.framework_id(), &hold.role), &hold.resources);
         }
-        Some(Arc::unwrap_or_clone(entry))
+        Some(entry)
     }
 }
