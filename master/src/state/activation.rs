@@ -90,6 +90,15 @@ impl Agent {
             && self.stopping.is_empty()
             && self.pending.values().all(|record| record.is_settled())
     }
+
+    /// The kills that hold stopping tasks to the grace period of a drain. A task that was asked
+    /// before ends at the earlier of its two deadlines.
+    pub(super) fn hurry_stopping(&self) -> impl Iterator<Item = Instruction> {
+        let grace = self.activation.drain().and_then(|drain| drain.max_grace);
+        self.stopping_tasks().filter(move |_| grace.is_some()).map(move |(name, _)| {
+            Instruction::Kill { framework_id: name.framework_id, task_id: name.task_id, grace }
+        })
+    }
 }
 
 impl State {
@@ -138,6 +147,8 @@ impl State {
         for name in names {
             effects.extend(self.drain_task(agent_id, &name, max_grace));
         }
+        let kills = self.known_agent(agent_id)?.hurry_stopping();
+        effects.extend(kills.map(|kill| Effect::Instruct(agent_id.clone(), Box::new(kill))));
         Ok((Response::Done, effects))
     }
 

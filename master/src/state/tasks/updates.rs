@@ -201,6 +201,7 @@ impl State {
         asked.extend(self.forgotten_launches(agent));
         let stopping = agent.stopping.iter().filter(|(_, entry)| entry.asked_at.is_some());
         asked.extend(stopping.map(|(process, _)| process.stop()));
+        asked.extend(agent.hurry_stopping());
         for one in orphaned {
             if !asked.contains(&one) {
                 asked.push(one);
