@@ -10,7 +10,7 @@ use super::client::Client;
 use super::listing::{Listing, View};
 use super::mutation::{Mutation, confirm};
 use super::output::{Output, text};
-use super::resource;
+use super::{escape, resource};
 use crate::exit::Failure;
 
 /// The commands of this noun.
@@ -132,7 +132,7 @@ pub(super) async fn warn_above_limits(client: &mut Client, roles: &[&str]) {
         for (name, limit) in role["quota"]["limit"].as_object().into_iter().flatten() {
             let amounts = role["quota"]["consumed"][name].as_f64().zip(limit.as_f64());
             if let Some((consumed, limit)) = amounts.filter(|(consumed, limit)| consumed > limit) {
-                let (role, name) = (text(&role["name"]), name.escape_debug());
+                let (role, name) = (escape::line(text(&role["name"])), escape::line(name));
                 eprintln!(
                     "warning: role {role} now consumes {name}:{consumed}, above its limit of \
                      {name}:{limit}; reserve less, or raise the limit with `holdfast quota set`"

@@ -36,7 +36,10 @@ async fn every_route_names_the_limit_that_a_request_exceeds() {
     let agent = dev.agent_id(0).await;
     let last_log = dev.last_log().await;
 
-    let reserve = |count| json!({"agent_id": agent, "type": "RESERVE", "reserve": {"resources": ports(count)}});
+    let reserve = |count| {
+        let resources = ports(count);
+        json!({"agent_id": agent, "type": "RESERVE", "reserve": {"resources": resources}})
+    };
     let many_ports = operator_call(&agent, "RESERVE_RESOURCES", &ports(30_000));
     let transaction = |each| json!({"operations": vec![reserve(each); 4]});
     let explain = json!({"type": "EXPLAIN", "explain": {"operations": [reserve(1_000)]}});

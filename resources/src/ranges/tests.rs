@@ -63,7 +63,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn edits_of_a_long_list_match_a_set_of_numbers(steps in vec((any::<bool>(), operand()), 1..30)) {
+    fn edits_of_a_long_list_match_a_set(steps in vec((any::<bool>(), operand()), 1..30)) {
         let mut value = ranges(&(20..500).map(|n| (3 * n, 3 * n + n % 2)).collect::<Vec<_>>());
         let mut model = expand(&value);
         for (is_added, operand) in steps {

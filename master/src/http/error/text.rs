@@ -97,7 +97,9 @@ impl Failure {
             Self::Redirect { .. } => "Ask the leader named by Location",
             Self::NoLeader => "Try again; the masters are electing a leader",
             Self::Quarantined => "Ask another master",
-            Self::DiskFull => "Make room on the masters' disks; until then only calls that free resources are accepted",
+            Self::DiskFull => {
+                "Make room on the masters' disks; until then resources can only be freed"
+            }
             Self::Overloaded { .. } => "Try again after Retry-After seconds",
             Self::OutcomeUnknown { operation_id: None } => {
                 "Look whether it was done, or ask again under the same Idempotency-Key"
