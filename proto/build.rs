@@ -1,6 +1,6 @@
 //! Compiles every `.proto` below `proto/` without a protoc binary, and writes tables of their
 //! fields beside the generated code: the JSON codec, the request limits and the checks of
-//! `required` run on them. Next: `build/tables.rs`.
+//! `required` run on them.
 
 #[path = "build/tables.rs"]
 mod tables;

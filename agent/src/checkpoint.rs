@@ -264,7 +264,7 @@ fn changed(old: &Resources, new: &Resources) -> Write {
 /// Name of the work directory as text.
 const NAME: &str = "meta/checkpoint_id";
 
-/// The id that stands beside the checkpoint of `work_dir`.
+/// The id stored in `meta/checkpoint_id` of `work_dir`.
 pub(crate) fn named_id(work_dir: &Path) -> Result<Option<String>, OpenError> {
     let path = work_dir.join(NAME);
     match fs::read(&path) {

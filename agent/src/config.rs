@@ -266,7 +266,7 @@ pub struct Executors {
 }
 
 impl Config {
-    /// What anybody who reaches the agent's port can do, each with its remedy.
+    /// The unprotected features of the agent's port, each with its remedy.
     pub(crate) fn exposures(&self) -> Vec<&'static str> {
         let Access { required, executor_tokens, .. } = &self.access;
         let checks = [

@@ -150,7 +150,7 @@ pub enum RunError {
         marker.display()
     )]
     Duplicate {
-        /// What the master said.
+        /// The master's reason.
         reason: String,
         /// The file that keeps the agent from starting.
         marker: PathBuf,

@@ -1,6 +1,5 @@
 //! Prints what the JSON codec and the request limits must know of each message as Rust. At run time
 //! the descriptors would take megabytes of every process, and milliseconds of its first call.
-//! Next: `../src/json/tables.rs`, which has the types.
 
 use heck::{ToSnakeCase as _, ToUpperCamelCase as _};
 use protox::prost_reflect::prost_types::{FieldDescriptorProto, FieldOptions};

@@ -1,6 +1,6 @@
 //! The codec of every gRPC stream. It checks the memory that a message would take before decoding
 //! it. Buffers begin small and grow as needed, because most streams carry little, stay open for
-//! long, and an emulator holds tens of thousands. Next: `convert.rs`.
+//! long, and an emulator holds tens of thousands.
 
 use std::marker::PhantomData;
 

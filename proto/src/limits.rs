@@ -101,7 +101,7 @@ pub enum LimitExceeded {
         limit.max()
     )]
     Count {
-        /// What was counted.
+        /// The kind of item that was counted.
         limit: Limit,
         /// How many were found before the check stopped.
         found: usize,

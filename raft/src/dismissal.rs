@@ -1,11 +1,11 @@
-//! Ends a node that its cluster no longer counts on, and keeps its directory from starting again.
+//! Stops a node that is no longer a cluster member, and keeps its directory from starting again.
 //!
 //! Nobody tells a member that it was removed: the leader just stops calling it. So a node without
 //! a leader asks the members that it knows for their committed membership. The answers also name
 //! members that joined while this node was away, which TLS then lets in.
 //!
 //! A node that founded a cluster alone asked nobody first (see `formation.rs`). It learns of a
-//! wiped disk when the cluster that grew out of its former directory calls. Next: `supervisor.rs`.
+//! wiped disk when the cluster that grew out of its former directory calls.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -69,7 +69,7 @@ pub enum StartError {
     /// An earlier process found that the cluster does not count on this directory.
     #[error("{reason}. If that is a mistake, delete {} and start again", path.display())]
     Dismissed {
-        /// What it found.
+        /// The finding.
         reason: String,
         /// The file that says so.
         path: PathBuf,

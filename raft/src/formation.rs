@@ -1,7 +1,7 @@
 //! The first promise of a node without a history. Its directory is empty because the cluster is
 //! new, or because its disk was wiped; in the second case it has forgotten votes and entries on
 //! which others count, and whatever it promised now could lose acknowledged entries. So it asks
-//! first. Must not know what is replicated. Next: `dismissal.rs`.
+//! first.
 //!
 //! - The initial members form a cluster when each of them has met *all* others, twice, with the
 //!   same directories, and none of them had a history. From then on each knows the directories

@@ -5,7 +5,7 @@
 //!
 //! The library's `quorum_loss_probe_interval` holds back heartbeats only, while a retried append
 //! renews a lease too. It also begins as soon as the lease ends, so a short pause of a healthy
-//! leader would cost an election. Next: `handover.rs`.
+//! leader would cost an election.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

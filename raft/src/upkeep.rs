@@ -1,7 +1,5 @@
 //! What a node does for itself in the background: notices that its consensus core has died, and
-//! bounds the log by bytes, since an entry may hold one call or a thousand. Must not know what
-//! entries mean.
-//! Next: `quorum_loss.rs`.
+//! bounds the log by bytes, since an entry may hold one call or a thousand.
 
 use std::sync::Arc;
 

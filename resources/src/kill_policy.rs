@@ -1,5 +1,5 @@
 //! The two fields of otherwise opaque messages that decide how a task ends: its grace period, and
-//! whether the agent or a custom executor supervises it. Next: `operation.rs`.
+//! whether the agent or a custom executor supervises it.
 
 use std::time::Duration;
 

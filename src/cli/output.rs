@@ -1,5 +1,5 @@
-//! The four forms of an answer, and standard output. The only place that prints there, and
-//! it escapes control characters (`escape.rs`). Next: `listing.rs`.
+//! The four forms of an answer, and standard output. The only place that prints there, and it
+//! escapes control characters (`escape.rs`).
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal as _, Write as _};

@@ -1,6 +1,6 @@
 //! The simulated machines, and time: under faults first, and then until everything is quiet. Half
-//! of the processor's time goes to stepping machines, busy or not, so none runs without need.
-//! Next: `world/faults.rs`, `world/ambush.rs`, `world/late_acks.rs`, `world/trials.rs`,
+//! of the processor's time goes to stepping machines, busy or not, so none runs without need. Its
+//! parts are `world/faults.rs`, `world/ambush.rs`, `world/late_acks.rs`, `world/trials.rs`,
 //! `world/power.rs`, `world/restored.rs`, `world/members.rs`.
 
 mod ambush;

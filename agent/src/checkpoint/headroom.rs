@@ -21,7 +21,7 @@ const RECOVERED: Free = Free { bytes: 2 << 20, inodes: 32 };
 /// A disk with both has space for the file too.
 const AMPLE: Free = Free { bytes: RECOVERED.bytes + HEADROOM_BYTES, inodes: RECOVERED.inodes };
 
-/// What a user other than root may still allocate on a disk.
+/// The free space of a disk for users other than root.
 #[derive(Debug, Clone, Copy)]
 struct Free {
     bytes: u64,

@@ -202,7 +202,7 @@ impl Core {
         self.settle_hand(actions);
     }
 
-    /// What forbids an order that fits the resources: a full disk, or a volume that cannot be
+    /// The reason to refuse an order that fits: a full disk, or a volume that cannot be
     /// used, or is.
     fn obstacle(&self, order: &Order) -> Option<String> {
         match &order.operation {

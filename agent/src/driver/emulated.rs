@@ -1,7 +1,6 @@
-//! An agent without processes, for measurements with many of them and for simulations: the same
-//! core and the same session, and a desk that takes every task for running. In a measurement it
-//! also takes every checkpoint for stored and every volume for made; in a simulation both are
-//! kept in `ground.rs`, and tasks run in `processes.rs`. Next: `session.rs`.
+//! An agent without real processes, for benchmarks and simulations. It uses the real core and
+//! session. In a benchmark, checkpoints, volumes and tasks succeed at once. In a simulation,
+//! `ground.rs` stores checkpoints and volumes, and `processes.rs` runs the tasks.
 
 mod ground;
 mod processes;

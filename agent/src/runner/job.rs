@@ -32,7 +32,7 @@ pub(crate) const WORDS: &str = "words";
 pub(crate) const SOCKET: &str = "s";
 /// Directory in the sandbox of a DEFAULT executor that holds those of its tasks.
 pub(crate) const TASKS: &str = "tasks";
-/// What this supervisor writes into its proof. Version 1 knows only the users in `/etc/passwd`,
+/// The version in the supervisor's proof file. Version 1 knows only the users in `/etc/passwd`,
 /// runs the tasks of others as root, and fetches as root.
 pub(crate) const PROOF_VERSION: u32 = 2;
 /// What stands in a proof that no supervisor wrote.
@@ -82,7 +82,7 @@ pub(crate) struct Job {
     pub(crate) group: Option<GroupPlan>,
 }
 
-/// What a DEFAULT executor has besides its tasks.
+/// The settings of a DEFAULT executor, apart from its tasks.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct GroupPlan {
     /// The framework's user, who gets the volumes.

@@ -48,7 +48,7 @@ impl User {
         }
     }
 
-    /// Who owns the files of this user.
+    /// The owner of this user's files.
     pub(super) fn owner(&self) -> Owner {
         match self {
             Self::Agent => Owner::agent(),

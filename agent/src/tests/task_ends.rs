@@ -97,7 +97,7 @@ async fn a_daemon_ends_when_the_supervisor_is_killed() {
     }
 }
 
-/// An agent that stops must not take the supervisors that it recovered for lost.
+/// A stopping agent must not treat its recovered supervisors as lost.
 #[tokio::test]
 async fn a_task_outlives_several_agents() {
     let rig = Rig::new(Kind::Root);

@@ -37,7 +37,7 @@ struct Wanted {
     place: Place,
 }
 
-/// What a CREATE does with a directory that exists.
+/// The action that a CREATE takes on an existing directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Existing {
     /// A later order of the replayed batch has made it: it is left as it is.

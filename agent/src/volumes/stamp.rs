@@ -31,7 +31,7 @@ use crate::core::event::{Marker, VolumeRecord};
 /// More than any stamp takes.
 const BYTES_MAX: usize = 4_096;
 
-/// Who created a volume in a directory.
+/// The creator of the volume in a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stamp {
     /// The agent's work directory.
@@ -56,7 +56,7 @@ struct StampFile {
     file: Marker,
 }
 
-/// What stands in a volume's place, compared with the checkpoint's record.
+/// The result of comparing a volume's directory with its checkpoint record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The volume, in its original directory or restored.

@@ -1,5 +1,5 @@
 //! Mesos' flags that are parsed and have no effect. The help of each says so, and setting one logs
-//! a warning at start. Next: `mod.rs`.
+//! a warning at start.
 
 use edge::given;
 

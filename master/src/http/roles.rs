@@ -62,7 +62,7 @@ struct Holding<'a> {
     offered: Sums,
     /// What is allocated and neither reserved nor revocable: reservations count by themselves.
     plain: Sums,
-    /// What is reserved on unreachable and unregistered agents: it counts against quota.
+    /// Reservations on unreachable and unregistered agents. They count against quota.
     absent: Sums,
     /// What is allocated or offered to the role itself, with that allocation.
     in_use: Resources,

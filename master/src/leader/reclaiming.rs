@@ -1,7 +1,6 @@
-//! What ends without a further call: volumes whose time in the trash is over, reservations whose
-//! lease is, and what purges claim. The leader looks for it; whether it is still due the state
-//! decides. The same pass finds agents that are late in confirming the end of a process.
-//! Next: `agents.rs`.
+//! Finds resources that are due for removal: volumes whose time in the trash is over, expired
+//! leases, and resources claimed by purges. The leader proposes them, and `apply` checks again that
+//! they are due. The same pass finds agents that are late in confirming the end of a process.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,

@@ -1,6 +1,5 @@
-//! Idempotency keys: which command a key named, and what it came to. A key is kept for an hour of
-//! cluster time, or for five minutes when the table is crowded; the oldest always goes first.
-//! Must not know what commands do. Next: `operations.rs`.
+//! Idempotency keys: the command and the response of each key. A key is kept for an hour of cluster
+//! time, or for five minutes when the table is crowded; the oldest always goes first.
 
 use std::fmt;
 use std::str::FromStr;

@@ -63,7 +63,7 @@ impl Agent {
         made_of_them
     }
 
-    /// What is offered to nobody: the trash, what purges claim, expired leases, and the volumes and
+    /// Resources that are not offered: the trash, purge claims, expired leases, and the volumes and
     /// ports that an unknown process may be using.
     #[must_use]
     pub fn leaving(&self) -> Resources {

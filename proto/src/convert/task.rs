@@ -1,6 +1,6 @@
 //! `TaskInfo` and `ExecutorInfo` as a framework asks for them, and as the domain's values: which
-//! resources they use stands beside the message, which travels on as it was given. The rules are
-//! in `task/rules.rs`, `task/checks.rs` and `task/unsupported.rs`. Next: `convert/offer.rs`.
+//! resources they use is kept apart from the message, which is passed on unchanged. The rules are
+//! in `task/rules.rs`, `task/checks.rs` and `task/unsupported.rs`.
 
 mod checks;
 mod rules;

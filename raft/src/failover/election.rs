@@ -1,7 +1,6 @@
-//! Who stands for election after the leader's death, and when: one after the other, in the order
-//! of their ids. Two that stand at once would split the votes, and pre-votes do not help against
-//! that: both would get them. A leader that is only silent is left to a random timeout. Must not
-//! know how a death is found out.
+//! Schedules elections after the leader's death: candidates go one at a time, in the order of their
+//! ids. Two at once would split the vote, and both would win their pre-vote. A leader that is only
+//! silent is left to the random timeout.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! What a start takes from the journal. Must not know files or what records mean.
-//! Next: `watermark.rs`.
+//! Recovers the journal when a node starts.
 //!
 //! A group is begun only after the one before it was synced. So everything behind the last whole
 //! group is what a power cut took before it was promised; whatever is missing before it, or

@@ -1,6 +1,6 @@
 //! The last group that was synced, noted in a file of its own, `raft-log.watermark`. A segment
 //! whose end was zeroed, or that was replaced by an older copy, looks like one to which less was
-//! written; only a second file can tell. Next: `../log_rows.rs`.
+//! written; only a second file can tell.
 //!
 //! The note is written after the group's sync and is never synced itself, so it costs no wait. A
 //! power cut may leave it behind the journal or torn, never ahead. It holds, big endian: the number

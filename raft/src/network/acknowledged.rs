@@ -1,7 +1,6 @@
 //! What followers have acknowledged to this leader, so that one which has lost some of it is named:
 //! its directory is an older copy, or its disk does not keep what it syncs. It is given the entries
 //! again at once, since no refusal would make the time shorter in which they lack a copy.
-//! Next: `round_trips.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

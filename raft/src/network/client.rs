@@ -1,5 +1,4 @@
-//! Calls to peers, as the consensus library wants them. Must not know what entries mean.
-//! Next: `heartbeats.rs`.
+//! Implements the consensus library's network interface for calls to peers.
 //!
 //! Each peer has three connections, so that neither a batch of entries nor a snapshot delays a
 //! heartbeat or a vote. Every failure of transport is reported as "unreachable", because only

@@ -3,7 +3,6 @@
 //! The library's own record is no proof. It dates an answer on a stream of entries by the newest
 //! request that ends at the same entry, and it is given late answers to earlier heartbeats (see
 //! `heartbeats.rs`). Here an answer counts only for the request that it answers.
-//! Next: `acknowledged.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -4,7 +4,7 @@
 //! never hear an answer. Here each heartbeat is a task that outlives that deadline, and a late
 //! answer is handed to the library for its next heartbeat. The library then overestimates how
 //! recently it was acknowledged. That only decides whether it accepts proposals and refuses votes:
-//! commitment counts entries, and reads have their own proof. Next: `confirmations.rs`.
+//! commitment counts entries, and reads have their own proof.
 
 use std::io;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Measured round trips to peers, so that an operator can see a slow link. Next: `commits.rs`.
+//! Measured round trips to peers, so that an operator can see a slow link.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -36,7 +36,7 @@ pub(super) struct Peer {
     unavailable_volumes: usize,
 }
 
-/// Identifies one agent process. The other fields stand in for the nonce of an older agent.
+/// Identifies one agent process. Older agents send no nonce, so the other fields count too.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Process {
     nonce: Option<u64>,
@@ -55,7 +55,7 @@ pub(super) struct Probe {
     sent_at: Timestamp,
 }
 
-/// What is wrong with one copy of a work directory. Lower is better.
+/// The defects of one copy of a work directory. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Damage {
     /// As on a copy of the checkpoint without the data.

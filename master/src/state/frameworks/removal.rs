@@ -1,5 +1,5 @@
 //! The removal of a framework: its tasks and executors are stopped, its reservations and volumes
-//! stay (spec §4.2), and its id never comes back. Next: `../tasks.rs`.
+//! stay, and its id never comes back.
 
 use std::sync::Arc;
 

@@ -77,7 +77,7 @@ fn unknown_processes(agent: &Agent, registration: &Registration) -> Vec<Process>
     tasks.chain(executors.filter(|process| !agent.stopping.contains_key(process))).collect()
 }
 
-/// What an agent runs and should not, below `level::HARDENING`: it is asked to end that, and
+/// Unwanted processes of an agent, below `level::HARDENING`: it is asked to end them, and
 /// nothing is written. From that level on such processes are recorded as stopping, and
 /// [`State::instructions`] asks for their end.
 #[must_use]

@@ -1,5 +1,5 @@
-//! The shapes of checks, commands and containers (spec §2.2, LAUNCH 6, 7, 9, 10): which part
-//! must stand beside which type. What agents cannot do is refused in `unsupported.rs`.
+//! Validates the structure of checks, commands and containers: each type requires its matching
+//! field. `unsupported.rs` refuses features that agents lack.
 
 use crate::mesos::v1;
 use crate::mesos::v1::environment::variable;

@@ -9,7 +9,7 @@ const NO_IMAGES: &str = "tasks run as plain processes on the agent's file system
 const HOST_NETWORK: &str = "tasks use the agent's network and hostname";
 const NO_ISOLATION: &str = "tasks run as plain processes, without isolation settings";
 
-/// Who starts the process of a task.
+/// The component that starts a task's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunBy {
     /// The agent: a command task, or a task of a DEFAULT executor.
