@@ -2,7 +2,7 @@
 //! that follows from them. Must not know the machine's state, nor write anything.
 //! Next: `offline/salvage.rs`, `recover.rs`.
 
-mod salvage;
+pub(crate) mod salvage;
 #[cfg(test)]
 mod tests;
 

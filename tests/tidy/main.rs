@@ -39,7 +39,10 @@ const PURE: [(&str, &[&str]); 5] = [
         &["resources", "serde", "thiserror", "rmp_serde", "sha2", "crate::state", "super", "self"],
     ),
     ("master/src/allocator/mod.rs", &["regex", "resources", "crate::state", "super", "self"]),
-    ("master/src/leader/core.rs", &["resources", "crate::state", "crate::leader", "super", "self"]),
+    (
+        "master/src/leader/core/mod.rs",
+        &["resources", "crate::state", "crate::leader", "super", "self"],
+    ),
     ("agent/src/core.rs", &["resources", "serde", "thiserror", "crate::core", "super", "self"]),
 ];
 

@@ -2,10 +2,10 @@
 //! go out. Reading order: this file, `answers/agents.rs`, `answers/frameworks.rs`,
 //! `answers/tasks.rs`, `answers/operations.rs`. Next: `operator.rs`.
 
-pub(crate) mod agents;
-pub(crate) mod frameworks;
-pub(crate) mod operations;
-pub(crate) mod tasks;
+pub(super) mod agents;
+pub(super) mod frameworks;
+pub(super) mod operations;
+pub(super) mod tasks;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -31,7 +31,7 @@ use super::shapes;
 use super::usage::Usage;
 use crate::config::{self, Config};
 use crate::leader::View;
-use crate::leader::scheduler::InverseAnswer;
+use crate::leader::types::scheduler::InverseAnswer;
 use crate::metrics::Sample;
 
 fn of(kind: Type) -> Response {

@@ -19,7 +19,7 @@ use super::incoming::Incoming;
 use super::picture::Picture;
 use super::{App, rules};
 use crate::auth::Action;
-use crate::leader::scheduler::InverseAnswer;
+use crate::leader::types::scheduler::InverseAnswer;
 use crate::state::Rule;
 use crate::state::maintenance::MaintenanceUpdate;
 

@@ -9,7 +9,7 @@ use resources::id::{AgentId, FrameworkId};
 
 use super::App;
 use super::usage::allocated_sum;
-use crate::leader::scheduler::Offer;
+use crate::leader::types::scheduler::Offer;
 
 /// The offers of one moment.
 #[derive(Debug, Default)]

@@ -3,10 +3,10 @@
 //! `shapes/task.rs`, `shapes/executor.rs`, `shapes/framework.rs`. Next: `read.rs`.
 
 pub(crate) mod executor;
-pub(crate) mod framework;
-pub(crate) mod given;
+pub(super) mod framework;
+pub(super) mod given;
 mod slave;
-pub(crate) mod task;
+pub(super) mod task;
 
 use resources::collection::Resources;
 use resources::form::{Format, ResourceForm};
@@ -79,4 +79,4 @@ pub(crate) fn seconds(at: Timestamp) -> f64 {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+pub(super) mod tests;

@@ -12,51 +12,12 @@
 //! `outbox.rs`, `hearing.rs`, `streams.rs`, `waiting.rs`; beside the loop, `relaying.rs` and
 //! `steward.rs`.
 
-mod accepting;
-mod agents;
-mod answers;
-mod applied;
-mod calls;
-mod clock;
-pub mod constraints;
 pub mod core;
-pub mod counts;
-mod decided;
-mod display;
-pub mod event;
-pub mod explaining;
-mod feedback;
-mod forgetting;
-mod frameworks;
 mod handle;
-mod hearing;
-mod intake;
-mod inverse;
-mod liveness;
-mod members;
-mod messages;
-mod offers;
-mod office;
-mod outbox;
-mod propose;
-mod reading;
-mod reclaiming;
-mod relaying;
-pub mod request;
-mod rules;
-pub mod scheduler;
-mod scheduling;
-mod sessions;
-mod steward;
-mod streams;
-mod subscribing;
-mod tasks;
+mod runtime;
 #[cfg(test)]
 mod tests;
-mod turn;
-mod view;
-mod waiting;
-mod watching;
+pub mod types;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,31 +35,33 @@ use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use self::clock::Clock;
-pub use self::clock::WallClock;
-pub use self::constraints::offer_constraints;
+pub use self::core::counters::{AgentCounts, Counts, OfferCounts, OperationCounts};
 use self::core::{Core, Pings, Settings};
 pub use self::core::{Forgetting, Rate, Removal, Share};
-pub use self::counts::{AgentCounts, Counts, OfferCounts, OperationCounts};
-pub use self::event::{SessionView, SessionViews};
 pub use self::handle::Handle;
-pub(crate) use self::outbox::Fenced;
-pub use self::request::{
+pub(crate) use self::handle::events::{Happening, Piece};
+pub use self::handle::view::{
+    AgentView, Consistency, Leadership, MasterIdentity, ReadFailure, View,
+};
+pub(crate) use self::runtime::agent_outbox::Fenced;
+use self::runtime::clock::Clock;
+pub use self::runtime::clock::WallClock;
+pub use self::types::constraints::offer_constraints;
+pub use self::types::event::{SessionView, SessionViews};
+pub use self::types::request::{
     Accepted, Administration, Call, Granted, NotSettled, ProposeFailure, Refusal, Request, Ruling,
     Transaction, TransactionAccepted,
 };
-pub use self::view::{AgentView, Consistency, Leadership, MasterIdentity, ReadFailure, View};
-pub(crate) use self::watching::{Happening, Piece};
 
-use self::event::Event;
 use self::handle::{INBOX_MESSAGES_MAX, Inbox, Shared};
-use self::hearing::Hearing;
-use self::intake::noted;
-use self::office::Following;
-use self::outbox::Outboxes;
-use self::propose::{Landed, Proposer};
-use self::streams::Streams;
-use self::waiting::Waiting;
+use self::runtime::agent_outbox::Outboxes;
+use self::runtime::agent_reader::Hearing;
+use self::runtime::inbox::noted;
+use self::runtime::proposer::{Landed, Proposer};
+use self::runtime::scheduler_streams::Streams;
+use self::runtime::term::Following;
+use self::runtime::waiters::Waiting;
+use self::types::event::Event;
 use crate::allocator;
 use crate::machine::Replica;
 
@@ -174,7 +137,7 @@ pub struct Leader {
 }
 
 /// What ran beside the loop.
-enum Job {
+pub(crate) enum Job {
     Landed(Landed),
     Barrier(Result<(), ProposeError>),
     Assumed(Term, Result<Assumed, ProposeError>),

@@ -37,7 +37,7 @@ use resources::time::Timestamp;
 
 use master::allocator;
 use master::leader::core::{Core, Forgetting, Pings, Rate, Removal, Settings, Share};
-use master::leader::event::{Action, CallId, Event, Origin, Proposal, SessionId, WaiterId};
+use master::leader::types::event::{Action, CallId, Event, Origin, Proposal, SessionId, WaiterId};
 use master::leader::{Administration, Call, ProposeFailure, Request, Ruling, Transaction};
 use master::state::command::{Command, CommandKind, SourceAddr};
 use master::state::transactions::{Member, TransactionId};

@@ -13,7 +13,7 @@ use crate::http::picture::Picture;
 use crate::http::shapes::framework::Standing;
 use crate::http::shapes::{self, given};
 use crate::http::usage::{Running, Usage, allocated_to};
-use crate::leader::scheduler::Offer;
+use crate::leader::types::scheduler::Offer;
 use crate::state::frameworks::Framework;
 
 pub(crate) fn get(picture: &Picture<'_>, usage: &Usage<'_>) -> GetFrameworks {

@@ -26,7 +26,7 @@ use super::super::error::Failure;
 use super::super::incoming::Incoming;
 use crate::auth::Authorizer;
 use crate::leader::Consistency;
-use crate::leader::scheduler::{Ask, Offer};
+use crate::leader::types::scheduler::{Ask, Offer};
 use crate::state::Frozen;
 use crate::state::accept::{LaunchedTask, Step, TaskRefusal};
 use crate::state::level;

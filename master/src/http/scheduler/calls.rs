@@ -16,7 +16,7 @@ use super::super::error::Failure;
 use super::super::incoming::Incoming;
 use super::framework::{self, Described, Fill};
 use super::{STREAM_ID, accept, empty, refused};
-use crate::leader::scheduler::{Ask, SchedulerCall, SchedulerRefusal};
+use crate::leader::types::scheduler::{Ask, SchedulerCall, SchedulerRefusal};
 
 /// A call that is answered as soon as it is understood.
 pub(super) async fn queue(

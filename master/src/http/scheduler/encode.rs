@@ -14,7 +14,7 @@ use proto::mesos::v1::scheduler::event::{
 use resources::id::{AgentId, ExecutorId};
 
 use super::super::records;
-use crate::leader::scheduler::{InverseOffer, Offer, SchedulerEvent};
+use crate::leader::types::scheduler::{InverseOffer, Offer, SchedulerEvent};
 use crate::state::command::{FeedbackState, Notice, OperationStatus};
 use crate::state::operations::OperationState;
 

@@ -11,7 +11,7 @@ use resources::id::Principal;
 
 use super::super::App;
 use super::patterns;
-use crate::leader::constraints::offer_constraints;
+use crate::leader::types::constraints::offer_constraints;
 use crate::state::command::Subscription;
 
 /// What SUBSCRIBE and UPDATE_FRAMEWORK carry alike.

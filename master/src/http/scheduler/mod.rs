@@ -21,7 +21,7 @@ use super::error::Failure;
 use super::incoming::Incoming;
 use super::redirect::Standing;
 use super::{App, execute, negotiate};
-use crate::leader::scheduler::SchedulerRefusal;
+use crate::leader::types::scheduler::SchedulerRefusal;
 
 /// Names the stream that a call belongs to.
 const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
@@ -46,7 +46,7 @@ pub(super) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response,
             calls::queue(app, incoming, kind, call).await
         }
         Type::Unknown => {
-            calls::ask(app, incoming, &call, crate::leader::scheduler::Ask::Nothing).await?;
+            calls::ask(app, incoming, &call, crate::leader::types::scheduler::Ask::Nothing).await?;
             Err(Failure::NotImplemented("Calls of type UNKNOWN are not served".to_owned()))
         }
         Type::Teardown

@@ -21,7 +21,7 @@ use super::encode::Encoder;
 use super::framework::{self, Described, Fill};
 use super::{STREAM_ID, refused};
 use crate::leader::Consistency;
-use crate::leader::scheduler::{SchedulerEvent, Subscribing};
+use crate::leader::types::scheduler::{SchedulerEvent, Subscribing};
 use crate::state::command::Notice;
 
 /// Opens the stream.

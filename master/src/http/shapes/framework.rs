@@ -11,7 +11,7 @@ use super::executor::ExecutorShape;
 use super::{Summary, given, lazily, seconds};
 use crate::http::picture::Picture;
 use crate::http::usage::Usage;
-use crate::leader::scheduler::Offer;
+use crate::leader::types::scheduler::Offer;
 use crate::state::frameworks::Framework;
 
 /// Whether a framework may come back.

@@ -1,7 +1,7 @@
 //! The shapes of `/slaves` and `/state`, key by key, and what a reader who may not see a role is
 //! shown.
 
-pub(in crate::http) mod work;
+pub(crate) mod work;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

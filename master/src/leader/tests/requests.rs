@@ -128,7 +128,7 @@ async fn what_is_refused_or_tried_writes_nothing() {
 #[test]
 fn broken_invariant_is_for_the_log_to_find() {
     use crate::leader::core::Core;
-    use crate::leader::event::{Action, CallId, Event, Origin, Proposal};
+    use crate::leader::types::event::{Action, CallId, Event, Origin, Proposal};
     use crate::state::tests::{agent_id, breaking, corrupted};
 
     let state = corrupted();

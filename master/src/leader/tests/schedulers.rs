@@ -8,7 +8,7 @@ use resources::opaque::Opaque;
 use resources::task::{StatusSource, StatusUpdate, TaskInfo, TaskState, TaskStatus};
 
 use super::*;
-use crate::leader::scheduler::{
+use crate::leader::types::scheduler::{
     Ask, Offer, SchedulerCall, SchedulerEvent, SchedulerRefusal, Subscribing,
 };
 use crate::state::accept::{LaunchedTask, Step};

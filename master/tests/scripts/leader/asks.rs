@@ -23,8 +23,8 @@ use resources::id::UpdateId;
 use resources::id::{AgentId, ExecutorId, FrameworkId, OfferId, OperationId, StreamId, TaskId};
 use resources::role::Role;
 
-use master::leader::event::{AskId, Event};
-use master::leader::scheduler::{Ask, SchedulerCall, Subscribing};
+use master::leader::types::event::{AskId, Event};
+use master::leader::types::scheduler::{Ask, SchedulerCall, Subscribing};
 use master::state::accept::Step;
 use master::state::command::{CommandKind, SourceAddr, Subscription};
 

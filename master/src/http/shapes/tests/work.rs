@@ -16,7 +16,7 @@ use super::*;
 use crate::http::dump::tests::get_state;
 use crate::http::roles::Roles;
 use crate::http::{answers, read};
-use crate::leader::scheduler::Offer;
+use crate::leader::types::scheduler::Offer;
 use crate::state::accept::{Accept, LaunchedTask, Step};
 use crate::state::command::Subscription;
 use crate::state::presence::Presence;

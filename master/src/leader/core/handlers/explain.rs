@@ -1,0 +1,51 @@
+//! Operators ask why a framework gets no offers: the allocator says it, agent by agent. Changes
+//! nothing. Next: `sessions.rs`.
+#![deny(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    clippy::float_arithmetic,
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants
+)]
+
+use resources::id::{AgentId, FrameworkId};
+use resources::time::Timestamp;
+
+use crate::allocator::obstacle::Finding;
+use crate::leader::core::{Core, RETRY_AFTER};
+use crate::leader::types::event::{Action, AskId};
+use crate::leader::types::request::ProposeFailure;
+use crate::state::State;
+
+/// Agents that one question is about at most: it is answered between other events.
+pub(crate) const AGENTS_PER_QUESTION: usize = 256;
+
+/// Why a framework is offered nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Question {
+    /// Which.
+    pub framework_id: FrameworkId,
+    /// Of which agents.
+    pub agents: Vec<AgentId>,
+}
+
+/// What the allocator found, unless this master cannot say.
+pub type Findings = Result<Vec<Finding>, ProposeFailure>;
+
+impl Core {
+    pub(crate) fn question_arrived(
+        &mut self,
+        state: &State,
+        (ask_id, question): (AskId, Box<Question>),
+        now: Timestamp,
+    ) -> Action {
+        let findings = if self.term().is_none() {
+            Err(ProposeFailure::NotLeader)
+        } else if self.is_rebuilding() {
+            Err(ProposeFailure::Overloaded { retry_after: RETRY_AFTER })
+        } else {
+            Ok(self.offers.explain(state, &question, now))
+        };
+        Action::AnswerQuestion(ask_id, findings)
+    }
+}

@@ -1,0 +1,100 @@
+//! Finds resources that are due for removal: volumes whose time in the trash is over, expired
+//! leases, and resources claimed by purges. The leader proposes them, and `apply` checks again that
+//! they are due. The same pass finds agents that are late in confirming the end of a process.
+#![deny(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    clippy::float_arithmetic,
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants
+)]
+
+use std::time::Duration;
+
+use resources::time::Timestamp;
+
+use super::sessions::Sessions;
+use crate::leader::types::event::{Action, Origin, Proposal};
+use crate::state::command::Standing;
+use crate::state::{Agent, State};
+
+/// How often it is looked while nothing goes on: a look passes by every agent.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A look ends once it has found so much to do: calls wait while that is applied.
+const STEPS_MAX: usize = 1_024;
+/// How long an agent may take to confirm the end of a process before it is asked to register again.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Looks for it now and then.
+#[derive(Debug, Default)]
+pub(crate) struct Reclaimer {
+    /// Cluster time of the next look; none for the next tick.
+    next: Option<Timestamp>,
+}
+
+impl Reclaimer {
+    /// A term begins.
+    pub(crate) const fn take_office(&mut self) {
+        self.next = None;
+    }
+
+    /// Time has passed.
+    pub(crate) fn tick(
+        &mut self,
+        state: &State,
+        sessions: &mut Sessions,
+        now: Timestamp,
+    ) -> Vec<Action> {
+        if self.next.is_some_and(|next| now < next) {
+            return Vec::new();
+        }
+        self.next = Some(now + INTERVAL);
+        let (mut proposals, mut steps) = (Vec::new(), 0);
+        let mut actions = Vec::new();
+        for agent in state.agents() {
+            if is_overdue(agent, sessions, now) {
+                actions.extend(sessions.superseded(&agent.id));
+            }
+            proposals.extend(trash(agent, sessions, now).take(STEPS_MAX));
+            if let due @ 1.. = agent.steps_due(now, state.level()) {
+                proposals.push(Proposal::Reclaim { agent_id: agent.id.clone() });
+                steps += due;
+                self.next = None;
+            }
+            if steps.max(proposals.len()) >= STEPS_MAX {
+                break;
+            }
+        }
+        actions.extend(proposals.into_iter().map(|it| Action::Propose(Origin::Nobody, it)));
+        actions
+    }
+}
+
+/// Whether an agent should register again, which lists all its processes. An agent reports no end
+/// for a framework that it was told to forget, and older ones can drop an executor's exit. The
+/// wait doubles with each registration, because a grace period may be long.
+fn is_overdue(agent: &Agent, sessions: &Sessions, now: Timestamp) -> bool {
+    let Some(asked_at) = agent.stopping_since() else { return false };
+    let views = sessions.views();
+    let Some(session) = views.live.get(&agent.id) else { return false };
+    let known_at = session.connected_at.max(asked_at);
+    now.since(known_at) >= CONFIRMATION_TIMEOUT.max(known_at.since(asked_at))
+}
+
+/// An agent that is away keeps its trash until it is back. A volume that is unavailable stays in
+/// it: its data may be elsewhere, and only an operator gives that up.
+fn trash(agent: &Agent, sessions: &Sessions, now: Timestamp) -> impl Iterator<Item = Proposal> {
+    let is_there = || {
+        agent.is_counted()
+            && agent.status.standing() == Standing::InStep
+            && sessions.is_live(&agent.id)
+    };
+    let due = agent
+        .trash()
+        .filter(move |(volume, until)| *until <= now && is_there() && agent.is_available(volume));
+    due.map(|(volume, until)| Proposal::EmptyTrash {
+        agent_id: agent.id.clone(),
+        volume: volume.clone(),
+        until,
+    })
+}

@@ -1,0 +1,144 @@
+//! Pings: each session has its own time, so that many agents cost no look at all of them. Next:
+//! `../liveness.rs`.
+
+use std::time::Duration;
+
+use resources::message::MasterMessage;
+use resources::time::Timestamp;
+
+use super::{Live, Sessions};
+use crate::leader::types::event::{Action, SessionId};
+
+/// How often agents are pinged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pings {
+    /// Interval.
+    pub interval: Duration,
+    /// Unanswered ones until the session is closed.
+    pub missed_max: u32,
+}
+
+impl Live {
+    /// Sends a message that the agent answers with a pong, and counts it.
+    pub(super) fn ping(&mut self, id: SessionId, message: MasterMessage) -> Action {
+        self.pings += 1;
+        Action::Send(id, Box::new(message))
+    }
+}
+
+impl Sessions {
+    /// Pings those whose turn it is, and ends the sessions of those who missed too many.
+    pub(crate) fn ping(&mut self, now: Timestamp) -> Vec<Action> {
+        let mut actions = Vec::new();
+        while let Some((pinged_at, id)) = self.pinged.first().copied() {
+            if now.since(pinged_at) < self.pings.interval {
+                break;
+            }
+            self.pinged.pop_first();
+            let live = self.by_id.get_mut(&id).and_then(|session| session.standing.as_mut());
+            let Some(live) = live else { continue };
+            if live.missed >= self.pings.missed_max {
+                let (agent_id, heard_at) = (live.agent_id.clone(), live.heard_at);
+                actions.push(self.close(id));
+                self.moved.insert(agent_id, Some(heard_at));
+                continue;
+            }
+            if live.missed == 0 {
+                live.heard_at = now;
+            }
+            live.pinged_at = now;
+            live.missed += 1;
+            self.pinged.insert((now, id));
+            actions.push(live.ping(id, MasterMessage::Ping));
+        }
+        actions
+    }
+
+    /// Sends the masters' addresses to every live agent when they have changed.
+    pub(crate) fn set_masters(&mut self, addresses: Vec<String>) -> Vec<Action> {
+        if addresses == self.masters || addresses.is_empty() {
+            return Vec::new();
+        }
+        self.masters = addresses;
+        let sessions = self.by_id.iter_mut();
+        let live = sessions.filter_map(|(id, session)| Some((*id, session.standing.as_mut()?)));
+        live.map(|(id, live)| live.ping(id, MasterMessage::Masters(self.masters.clone()))).collect()
+    }
+
+    /// How many sessions end at their next turn, unless they answer at last. Looks at all.
+    pub(crate) fn count_failing(&self, now: Timestamp) -> usize {
+        let live = self.by_id.values().filter_map(|session| session.standing.as_ref());
+        // A ping of this very moment has had no time for its answer.
+        live.filter(|live| live.missed >= self.pings.missed_max && live.heard_at < now).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use resources::id::{AgentId, Seq};
+    use resources::message::AgentMessage;
+
+    use super::*;
+    use crate::leader::core::sessions::Heard;
+    use crate::leader::types::event::SessionView;
+    use crate::state::State;
+    use crate::state::command::SourceAddr;
+
+    fn at(seconds: u64) -> Timestamp {
+        Timestamp::default() + Duration::from_secs(seconds)
+    }
+
+    fn live(sessions: &mut Sessions, number: u64, now: Timestamp) {
+        let (id, address) = (SessionId(number), SourceAddr("test".into()));
+        sessions.opened(id, None, address.clone());
+        let agent_id = AgentId::parse(format!("S{number}")).unwrap();
+        let standing = Live {
+            agent_id: agent_id.clone(),
+            sent_upto: Seq(0),
+            pinged_at: now,
+            missed: 0,
+            heard_at: now,
+            pings: 0,
+            pongs: 0,
+            probes: Vec::new(),
+        };
+        sessions.by_id.get_mut(&id).unwrap().standing = Some(standing);
+        sessions.pinged.insert((now, id));
+        sessions.live.insert(agent_id.clone(), id);
+        sessions.views.live.insert(agent_id, SessionView { connected_at: now, address });
+    }
+
+    fn pinged(actions: &[Action]) -> Vec<u64> {
+        let id = |action: &Action| {
+            let Action::Send(id, message) = action else { panic!("no ping: {action:?}") };
+            assert_eq!(**message, MasterMessage::Ping);
+            id.0
+        };
+        actions.iter().map(id).collect()
+    }
+
+    #[test]
+    fn each_is_pinged_at_its_own_time_and_ended_when_it_is_silent() {
+        let mut sessions =
+            Sessions::new(Pings { interval: Duration::from_secs(15), missed_max: 1 });
+        live(&mut sessions, 1, at(0));
+        live(&mut sessions, 2, at(10));
+        assert!(sessions.ping(at(14)).is_empty());
+        assert_eq!(pinged(&sessions.ping(at(15))), [1]);
+        assert_eq!(pinged(&sessions.ping(at(25))), [2]);
+        let pong = AgentMessage::Pong;
+        assert!(matches!(
+            sessions.spoke(&State::default(), SessionId(2), pong),
+            Heard::Done(actions) if actions.is_empty()
+        ));
+        assert_eq!(sessions.ping(at(30)), [Action::Close(SessionId(1))]);
+        let silent = AgentId::parse("S1").unwrap();
+        assert_eq!(sessions.take_moved(), BTreeMap::from([(silent.clone(), Some(at(15)))]));
+        assert!(!sessions.views().live.contains_key(&silent));
+        assert_eq!(pinged(&sessions.ping(at(40))), [2], "who answered is pinged on");
+        sessions.closed(SessionId(2));
+        assert!(sessions.ping(at(90)).is_empty());
+    }
+}

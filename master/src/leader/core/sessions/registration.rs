@@ -1,0 +1,232 @@
+//! How a session goes live: who holds a work directory, what the log says of the agent, and
+//! what it is sent first. Next: `../messages.rs`.
+
+use std::ops::ControlFlow;
+
+use resources::id::{AgentId, Seq, Term};
+use resources::message::{Fence, MasterMessage, Order, Registration};
+use resources::time::Timestamp;
+
+use super::backoff::{ADMISSIONS_IN_FLIGHT_MAX, Turn};
+use super::{Live, Peer, Sessions};
+use crate::leader::core::order_batches::in_messages;
+use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionView};
+use crate::state::command::{Response, Standing};
+use crate::state::reconcile::{Comparison, compare, for_every_master};
+use crate::state::rejection::Rejection;
+use crate::state::{Agent, State};
+
+impl Sessions {
+    pub(crate) fn registering(
+        &mut self,
+        state: &State,
+        term: Term,
+        (id, registration): (SessionId, Box<Registration>),
+        now: Timestamp,
+    ) -> Vec<Action> {
+        let Some(session) = self.by_id.get_mut(&id) else { return Vec::new() };
+        if session.peer.is_some() {
+            return vec![self.close(id)];
+        }
+        // Terms are comparable only within one cluster and incarnation.
+        let is_later = |fence: &&Fence| {
+            Some(&fence.cluster_id) == state.cluster_id()
+                && fence.incarnation == state.incarnation()
+                && fence.term > term
+        };
+        if let Some(fence) = registration.fence.as_ref().filter(is_later) {
+            let reason = format!("this master leads term {term}, the agent obeyed a later one");
+            let mut actions = self.refuse(id, reason, Turn::LATER);
+            actions.extend(self.report_later_term(term, fence.term));
+            return actions;
+        }
+        if state.is_restored() {
+            // The log ends before what the agent may have done: first it has to say so.
+            let reason = "the cluster was restored and begins a new incarnation".to_owned();
+            return self.refuse(id, reason, Turn::LATER);
+        }
+        let peer = Peer::new(&registration);
+        let mut actions = match self.contend(state, id, &peer, now) {
+            ControlFlow::Break(actions) => return actions,
+            ControlFlow::Continue(actions) => actions,
+        };
+        actions.extend(self.take_over(id, peer));
+        actions.extend(match compare(state, &registration) {
+            Comparison::Unchanged { agent_id, standing } => {
+                self.go_live(state, id, (agent_id, standing), now)
+            }
+            Comparison::Confirm { agent_id, upto, exceptions } => {
+                self.report(agent_id.clone(), upto, exceptions);
+                self.go_live(state, id, (agent_id, Standing::InStep), now)
+            }
+            // A refusal too is decided by the log: this master may have been deposed.
+            found @ (Comparison::Admit | Comparison::Change(_) | Comparison::Refuse(_)) => {
+                let Some(registration) = for_every_master(state, registration, &found) else {
+                    let reason = "its large total differs from the log, which can be recorded \
+                                  once every master has answered and is upgraded";
+                    actions.extend(self.refuse(id, reason.to_owned(), Turn::LATER));
+                    return actions;
+                };
+                let session = self.by_id.get(&id);
+                let Some(session) = session else { return actions };
+                if self.admitting.len() >= ADMISSIONS_IN_FLIGHT_MAX {
+                    let turn = self.turned_away.next(now);
+                    let reason = "too many agents register at once".to_owned();
+                    actions.extend(self.refuse(id, reason, turn));
+                    return actions;
+                }
+                self.admitting.insert(id);
+                let (principal, source) = (session.principal.clone(), session.address.clone());
+                let proposal = Proposal::Register { principal, source, registration };
+                vec![Action::Propose(Origin::Session(id), proposal)]
+            }
+        });
+        actions
+    }
+
+    /// Raises one alarm per term about an agent that has followed a later term. Usually this
+    /// master was deposed, and then the proposal never commits. If it does, a quorum has forgotten
+    /// that later term.
+    fn report_later_term(&mut self, ours: Term, theirs: Term) -> Option<Action> {
+        if std::mem::replace(&mut self.has_reported_later_term, true) {
+            return None;
+        }
+        let text = format!(
+            "an agent has followed term {theirs} and the masters are at term {ours}: they run on \
+             old copies of their disks. Put the newer disks back. Otherwise transfer leadership \
+             or restart the leader until the term is {theirs}: the agent can then be reconciled"
+        );
+        Some(Action::Propose(Origin::Nobody, Proposal::RaiseAlarm { agent_id: None, text }))
+    }
+
+    /// Opening a new session discards everything unread on the old.
+    fn take_over(&mut self, id: SessionId, peer: Peer) -> Vec<Action> {
+        let old = self.holders.insert(peer.checkpoint_id.clone(), id);
+        let closed = old.map(|old| {
+            self.closed(old);
+            Action::Close(old)
+        });
+        if let Some(session) = self.by_id.get_mut(&id) {
+            session.peer = Some(peer);
+        }
+        closed.into_iter().collect()
+    }
+
+    /// A registration was decided by the log.
+    pub(crate) fn registered(
+        &mut self,
+        state: &State,
+        id: SessionId,
+        response: Response,
+        now: Timestamp,
+    ) -> Vec<Action> {
+        self.admitting.remove(&id);
+        if !self.is_open(id) {
+            return Vec::new();
+        }
+        match response {
+            Response::Registered { agent_id, standing } => {
+                self.go_live(state, id, (agent_id, standing), now)
+            }
+            Response::Rejected(Rejection::Registration(refusal)) => {
+                self.refuse(id, refusal.to_string(), Turn::from(&refusal))
+            }
+            Response::Rejected(rejection) => self.refuse(id, rejection.to_string(), Turn::LATER),
+            Response::Done
+            | Response::Ruled
+            | Response::Amended(_)
+            | Response::Reclaimed(_)
+            | Response::Purging { .. }
+            | Response::Changing { .. }
+            | Response::Accepted { .. }
+            | Response::Transacted { .. }
+            | Response::Subscribed { .. }
+            | Response::Judged { .. } => {
+                vec![self.close(id)]
+            }
+        }
+    }
+
+    /// The log could not decide: the agent comes again.
+    pub(crate) fn unregistered(&mut self, id: SessionId) -> Vec<Action> {
+        self.admitting.remove(&id);
+        if self.is_open(id) { vec![self.close(id)] } else { Vec::new() }
+    }
+
+    fn go_live(
+        &mut self,
+        state: &State,
+        id: SessionId,
+        (agent_id, standing): (AgentId, Standing),
+        now: Timestamp,
+    ) -> Vec<Action> {
+        let Some(session) = self.by_id.get_mut(&id) else { return Vec::new() };
+        let Some(agent) = state.agent(&agent_id) else { return vec![self.close(id)] };
+        let orders: Vec<Order> = agent.outstanding(Seq(0)).collect();
+        let owed = std::mem::take(&mut session.owed);
+        let live = session.standing.insert(Live {
+            agent_id: agent_id.clone(),
+            sent_upto: orders.last().map_or(agent.last_given(), |order| order.seq),
+            pinged_at: now,
+            missed: 0,
+            heard_at: now,
+            pings: 0,
+            pongs: 0,
+            probes: Vec::new(),
+        });
+        let mut messages = vec![MasterMessage::Welcome {
+            agent_id: agent_id.clone(),
+            ping_interval: self.pings.interval,
+            pings_missed_max: self.pings.missed_max,
+        }];
+        match standing {
+            Standing::InStep => {
+                messages.extend(adoption(agent));
+                messages.push(MasterMessage::Acknowledge { upto: agent.confirmed_seq });
+                messages.extend(in_messages(orders));
+            }
+            Standing::Diverged | Standing::Regressed => messages.push(MasterMessage::SendTotal),
+        }
+        messages.extend(owed.into_iter().map(MasterMessage::Instruct));
+        let send = |message| Action::Send(id, Box::new(message));
+        let mut actions: Vec<Action> = messages.into_iter().map(send).collect();
+        if !self.masters.is_empty() {
+            actions.push(live.ping(id, MasterMessage::Masters(self.masters.clone())));
+        }
+        let view = SessionView { connected_at: now, address: session.address.clone() };
+        self.pinged.insert((now, id));
+        self.views.live.insert(agent_id.clone(), view);
+        self.views.returned.insert(agent_id.clone(), ());
+        self.moved.insert(agent_id.clone(), None);
+        self.revision += 1;
+        self.live.insert(agent_id, id);
+        actions
+    }
+}
+
+/// What an agent has to hear of an operator's choice before anything else.
+fn adoption(agent: &Agent) -> Option<MasterMessage> {
+    let (applied_seq, digest) = agent.adoption()?;
+    Some(MasterMessage::Adopt { applied_seq, digest })
+}
+
+impl Sessions {
+    /// An agent's disk compares otherwise than when it registered: it hears what follows.
+    pub(crate) fn resync(&mut self, state: &State, agent_id: &AgentId) -> Vec<Action> {
+        let Some(id) = self.live.get(agent_id).copied() else { return Vec::new() };
+        let live = self.by_id.get_mut(&id).and_then(|session| session.standing.as_mut());
+        let Some((live, agent)) = live.zip(state.agent(agent_id)) else { return Vec::new() };
+        let mut messages = Vec::new();
+        match agent.status.standing() {
+            Standing::InStep => {
+                let orders: Vec<Order> = agent.outstanding(Seq(0)).collect();
+                live.sent_upto = orders.last().map_or(agent.last_given(), |order| order.seq);
+                messages.extend(adoption(agent));
+                messages.push(MasterMessage::Acknowledge { upto: agent.confirmed_seq });
+                messages.extend(in_messages(orders));
+            }
+            Standing::Diverged | Standing::Regressed => messages.push(MasterMessage::SendTotal),
+        }
+        messages.into_iter().map(|message| Action::Send(id, Box::new(message))).collect()
+    }
+}

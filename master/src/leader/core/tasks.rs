@@ -1,0 +1,236 @@
+//! What agents say of tasks and executors, on its way: into the log where it changes something,
+//! straight to the framework where not. What a framework has not acknowledged is kept, and said
+//! again when it is back. Soft: agents say it all again to the next leader. Must not know
+//! sessions or streams. Next: `feedback.rs`.
+#![deny(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    clippy::float_arithmetic,
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants
+)]
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use resources::id::{AgentId, FrameworkId, TaskId, UpdateId};
+use resources::message::{ExecutorExit, Instruction};
+use resources::task::{StatusUpdate, TaskState, TaskStatus};
+use resources::time::Timestamp;
+
+use super::frameworks::propose;
+use crate::leader::types::event::{Action, Origin};
+use crate::state::State;
+use crate::state::command::CommandKind;
+
+/// Agents of which something may be proposed and not decided. What comes meanwhile from one that
+/// waits for its turn goes with it, in one command.
+const PROPOSED_MAX: usize = 4_096;
+/// Updates in one command, at most.
+const UPDATES_PER_COMMAND_MAX: usize = 512;
+/// Bytes of data in one command, about: a command takes up to 1 MiB.
+const COMMAND_BYTES_MAX: usize = 256 << 10;
+
+/// All that is on its way.
+#[derive(Debug, Default)]
+pub(crate) struct Tasks {
+    reports: BTreeMap<AgentId, Report>,
+    /// Agents of which something is to be proposed with the next batch.
+    waiting: BTreeSet<AgentId>,
+    /// Agents whose proposal was lost: the next comes after a tick.
+    lost: BTreeSet<AgentId>,
+    /// Agents of which something is proposed and not decided.
+    proposed: usize,
+    /// The last status of each task that its framework has not acknowledged.
+    unacknowledged: BTreeMap<FrameworkId, BTreeMap<TaskId, TaskStatus>>,
+}
+
+/// What an agent said and the state does not hold yet. Kept until it does: a proposal may get
+/// lost, and executors' ends are said once.
+#[derive(Debug, Default)]
+struct Report {
+    updates: VecDeque<StatusUpdate>,
+    /// The keys of `updates`.
+    queued: BTreeSet<UpdateKey>,
+    exited: Vec<ExecutorExit>,
+    /// So many of each are proposed and not decided.
+    proposed: Option<(usize, usize)>,
+}
+
+/// Equal for an update and its retransmission.
+type UpdateKey = (FrameworkId, TaskId, Option<UpdateId>, Timestamp, [TaskState; 2]);
+
+fn key(update: &StatusUpdate) -> UpdateKey {
+    let StatusUpdate { framework_id, status, latest } = update;
+    (framework_id.clone(), status.task_id.clone(), status.uuid, status.at, [status.state, *latest])
+}
+
+/// Where a status goes.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// Into the log: it changes where the task stands.
+    Log,
+    /// Straight to the framework, which is told by the log alone what changed.
+    Forward,
+    /// Nowhere; the agent is told what to do about it.
+    Nowhere(Vec<Instruction>),
+}
+
+/// Where a status goes.
+pub(super) fn way(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> Way {
+    let StatusUpdate { framework_id, status, latest } = update;
+    let task = state.task(framework_id, &status.task_id).filter(|task| task.agent_id == *agent_id);
+    let Some(task) = task else {
+        return match state.ended_by(agent_id, update) {
+            Some(_) => Way::Log,
+            None => Way::Nowhere(about_stranger(state, agent_id, update)),
+        };
+    };
+    let known = task.status();
+    let is_repeat = status.uuid.is_some() && known.is_some_and(|known| known.uuid == status.uuid);
+    let is_same = known.is_some_and(|known| known.state == status.state);
+    let changes = *latest != task.state || !(is_repeat || is_same && !status.state.is_terminal());
+    if changes { Way::Log } else { Way::Forward }
+}
+
+/// A word on a task that is not on record: its end was acknowledged, or its framework is gone.
+/// The agent may forget the word, and must end what still runs.
+fn about_stranger(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Instruction> {
+    if !state.defers_release() && state.framework(&update.framework_id).is_none() {
+        return vec![Instruction::ShutDownFramework(update.framework_id.clone())];
+    }
+    state.answer_stranger(agent_id, update).collect()
+}
+
+impl Tasks {
+    /// A status that the log must have. What waits already is not taken twice.
+    pub(crate) fn report(&mut self, agent_id: &AgentId, update: StatusUpdate) {
+        let report = self.reports.entry(agent_id.clone()).or_default();
+        if report.queued.insert(key(&update)) {
+            report.updates.push_back(update);
+        }
+        self.wait(agent_id);
+    }
+    /// Executors that ended.
+    pub(super) fn exited(&mut self, agent_id: &AgentId, exited: Vec<ExecutorExit>) {
+        self.reports.entry(agent_id.clone()).or_default().exited.extend(exited);
+        self.wait(agent_id);
+    }
+    /// Whether something that an agent said is not in the log yet.
+    pub(super) fn is_reporting(&self, agent_id: &AgentId) -> bool {
+        self.reports.contains_key(agent_id)
+    }
+    /// One command for each agent of which something waits, as many as may be under way.
+    pub(super) fn flush(&mut self) -> Vec<Action> {
+        let mut actions = Vec::new();
+        while self.proposed < PROPOSED_MAX
+            && let Some(agent_id) = self.waiting.pop_first()
+        {
+            let Some(report) = self.reports.get_mut(&agent_id) else { continue };
+            self.proposed += 1;
+            actions.push(report.propose(&agent_id));
+        }
+        actions
+    }
+    /// What was proposed of an agent is in the state, or never will be.
+    pub(crate) fn decided(&mut self, agent_id: &AgentId) {
+        let Some(report) = self.reports.get_mut(agent_id) else { return };
+        let Some((updates, exited)) = report.proposed.take() else { return };
+        self.proposed = self.proposed.saturating_sub(1);
+        for update in report.updates.drain(..updates.min(report.updates.len())) {
+            report.queued.remove(&key(&update));
+        }
+        report.exited.drain(..exited.min(report.exited.len()));
+        if report.updates.is_empty() && report.exited.is_empty() {
+            self.reports.remove(agent_id);
+        } else {
+            self.wait(agent_id);
+        }
+    }
+    /// The proposal was lost. Nobody else knows of it.
+    pub(crate) fn undecided(&mut self, agent_id: &AgentId) {
+        let Some(report) = self.reports.get_mut(agent_id) else { return };
+        if report.proposed.take().is_some() {
+            self.proposed = self.proposed.saturating_sub(1);
+        }
+        self.waiting.remove(agent_id);
+        self.lost.insert(agent_id.clone());
+    }
+    /// Time has passed: what was lost is proposed again.
+    pub(crate) fn retry(&mut self) {
+        self.waiting.append(&mut self.lost);
+    }
+    /// Something waits, unless it has to wait for a decision or the next tick first.
+    fn wait(&mut self, agent_id: &AgentId) {
+        let is_proposed = self.reports.get(agent_id).is_some_and(|r| r.proposed.is_some());
+        if !is_proposed && !self.lost.contains(agent_id) {
+            self.waiting.insert(agent_id.clone());
+        }
+    }
+
+    /// A status that its framework has to acknowledge.
+    pub(super) fn remember(&mut self, framework_id: &FrameworkId, status: &TaskStatus) {
+        if status.uuid.is_some() {
+            let own = self.unacknowledged.entry(framework_id.clone()).or_default();
+            own.insert(status.task_id.clone(), status.clone());
+        }
+    }
+    /// And has.
+    pub(crate) fn acknowledged(
+        &mut self,
+        framework_id: &FrameworkId,
+        task_id: &TaskId,
+        uuid: UpdateId,
+    ) {
+        let Some(own) = self.unacknowledged.get_mut(framework_id) else { return };
+        if own.get(task_id).is_some_and(|status| status.uuid == Some(uuid)) {
+            own.remove(task_id);
+        }
+        if own.is_empty() {
+            self.unacknowledged.remove(framework_id);
+        }
+    }
+    /// The status of a task that was not acknowledged.
+    pub(super) fn unacknowledged(
+        &self,
+        framework_id: &FrameworkId,
+        task_id: &TaskId,
+    ) -> Option<&TaskStatus> {
+        self.unacknowledged.get(framework_id)?.get(task_id)
+    }
+    /// The tasks of a framework that it has not acknowledged a status of.
+    pub(super) fn unheard(&self, framework_id: &FrameworkId) -> impl Iterator<Item = &TaskId> {
+        self.unacknowledged.get(framework_id).into_iter().flat_map(BTreeMap::keys)
+    }
+    /// Forgets a removed framework. Returns the acknowledgements that it still owed: an agent
+    /// sends a task's terminal status only after the status before it is acknowledged.
+    pub(super) fn framework_removed(&mut self, id: &FrameworkId) -> Vec<(AgentId, Instruction)> {
+        let statuses = self.unacknowledged.remove(id).into_iter().flatten();
+        let owed = statuses.filter_map(|(task_id, status)| {
+            let (framework_id, uuid) = (id.clone(), status.uuid?);
+            Some((status.agent_id?, Instruction::AcknowledgeStatus { framework_id, task_id, uuid }))
+        });
+        owed.collect()
+    }
+}
+
+impl Report {
+    fn propose(&mut self, agent_id: &AgentId) -> Action {
+        let mut bytes = 0;
+        let fits = |update: &&StatusUpdate| {
+            bytes += update.status.data.as_bytes().len() + update.status.wire.as_bytes().len();
+            bytes <= COMMAND_BYTES_MAX
+        };
+        let updates = self.updates.iter().take(UPDATES_PER_COMMAND_MAX).take_while(fits);
+        let mut updates: Vec<StatusUpdate> = updates.cloned().collect();
+        if updates.is_empty() {
+            updates.extend(self.updates.front().cloned());
+        }
+        // An executor's end comes after the last words on its tasks.
+        let is_all = updates.len() == self.updates.len();
+        let room = if is_all { UPDATES_PER_COMMAND_MAX } else { 0 };
+        let exited: Vec<ExecutorExit> = self.exited.iter().take(room).cloned().collect();
+        self.proposed = Some((updates.len(), exited.len()));
+        let kind = CommandKind::UpdateTasks { agent_id: agent_id.clone(), updates, exited };
+        propose(Origin::Tasks(agent_id.clone()), kind)
+    }
+}

@@ -1,0 +1,27 @@
+//! The way of a follower's commands to the leader. Must not know what they say. Next: `steward.rs`.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::Handle;
+use crate::leader::types::request::Administration;
+use crate::state::command::{Command, CommandKind};
+
+impl Handle {
+    /// Has a command of this master's own proposed here, or hands it to whoever leads.
+    pub(crate) async fn propose_or_relay(&self, kind: CommandKind) -> io::Result<()> {
+        let own = Administration::own(kind);
+        if matches!(*self.shared.node.leadership().borrow(), raft::Leadership::Leading { .. }) {
+            let decided = self.administer(own).await;
+            return decided.map(drop).map_err(|refusal| io::Error::other(refusal.to_string()));
+        }
+        let Administration { principal, source, kind, .. } = own;
+        let command = Command { principal, source, key: None, if_versions: BTreeMap::new(), kind };
+        self.shared.node.relay(&command).await
+    }
+
+    /// What other masters have handed in since the last call.
+    pub(crate) fn take_relayed(&self) -> impl Iterator<Item = CommandKind> {
+        self.shared.node.take_relayed().into_iter().map(|command| command.kind)
+    }
+}

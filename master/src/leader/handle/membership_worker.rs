@@ -1,0 +1,121 @@
+//! Carries out the changes of the members that are on record, one after the other, whenever this
+//! master leads, and tells the log how each ended. No caller has to stay for that, and no leader.
+//! Must not judge a change: that is `raft`'s. Next: `members.rs`.
+
+use std::time::Duration;
+
+use raft::{MemberChange, MembershipError};
+use resources::id::MasterId;
+
+use super::Handle;
+use super::view::Leadership;
+use crate::leader::types::request::Administration;
+use crate::state::State;
+use crate::state::command::CommandKind;
+use crate::state::members::{ChangeId, MemberOperation, Outcome};
+
+/// Pause before a change is taken up again that has no end on record.
+const PAUSE: Duration = Duration::from_millis(50);
+
+impl Handle {
+    /// Sees to changes of the members until the leader's loop ends.
+    pub async fn steward(self) {
+        let pending = |state: &State| state.member_operations_pending().next().cloned();
+        let mut leadership = self.leadership_changes();
+        let mut tried = None;
+        loop {
+            self.until_on_record(pending).await;
+            let Leadership::Leading { term } = *leadership.borrow_and_update() else {
+                match leadership.changed().await {
+                    Ok(()) => continue,
+                    Err(_) => return,
+                }
+            };
+            // Only a leader's state has all that the leaders before it ended.
+            let Some(operation) = self.node().read(|it| pending(it.state())) else { continue };
+            let was_tried_here = tried.replace(operation.id) == Some(operation.id);
+            let is_own = operation.accepted_by == Some((self.identity().id, term));
+            let outcome = match is_own && !was_tried_here {
+                true => self.change_members(&operation.change).await,
+                false => self.resume(&operation).await,
+            };
+            let kind =
+                CommandKind::EndMemberChange { change_id: operation.id, outcome: outcome.clone() };
+            if !is_final(&outcome) || self.administer(Administration::own(kind)).await.is_err() {
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+
+    /// Waits until this master has applied the end of a change; none when it is forgotten.
+    pub async fn member_outcome(&self, id: ChangeId) -> Option<Outcome> {
+        let ended = |state: &State| match state.member_operation(id) {
+            Some(operation) => operation.end.clone().map(|(_, outcome)| Some(outcome)),
+            None => Some(None),
+        };
+        self.until_on_record(ended).await
+    }
+
+    /// Goes on with a change of which any part may be done.
+    async fn resume(&self, operation: &MemberOperation) -> Outcome {
+        // Tried once only: a successor that cannot win would depose one leader after the other.
+        if let MemberChange::TransferLeader { to } = operation.change {
+            let from = operation.accepted_by.map(|(id, _)| id);
+            return transferred((from, to), self.identity().id);
+        }
+        match (&operation.change, self.change_members(&operation.change).await) {
+            (MemberChange::Remove { .. }, Err(MembershipError::NotAMember { .. })) => Ok(()),
+            (_, outcome) => outcome,
+        }
+    }
+
+    /// Looks at the changes on record whenever they move, until something is found.
+    async fn until_on_record<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
+        loop {
+            let (found, mut news) = self.node().read(|it| (find(it.state()), it.member_news()));
+            match found {
+                Some(found) => return found,
+                // Or it ends, because a snapshot has replaced the state: that is news too.
+                None => _ = news.changed().await,
+            }
+        }
+    }
+}
+
+/// What came of a transfer, by who leads after it.
+fn transferred((from, to): (Option<MasterId>, Option<MasterId>), leader: MasterId) -> Outcome {
+    match to.map_or(from != Some(leader), |to| to == leader) {
+        true => Ok(()),
+        false => Err(MembershipError::Impossible {
+            reason: format!("master {leader} leads after the handover"),
+        }),
+    }
+}
+
+/// Whether it speaks of the change, and not of this leader or this moment.
+const fn is_final(outcome: &Outcome) -> bool {
+    !matches!(
+        outcome,
+        Err(MembershipError::NotLeader { .. }
+            | MembershipError::InProgress
+            | MembershipError::NoQuorum
+            | MembershipError::Stopped
+            | MembershipError::Unknown)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_is_done_when_whoever_was_meant_leads() {
+        let is_done = |to: Option<u64>| {
+            let asked = (Some(MasterId(1)), to.map(MasterId));
+            [1, 2, 3].map(|leader| transferred(asked, MasterId(leader)).is_ok())
+        };
+        assert_eq!(is_done(None), [false, true, true]);
+        assert_eq!(is_done(Some(1)), [true, false, false]);
+        assert_eq!(is_done(Some(3)), [false, false, true]);
+    }
+}

@@ -1,0 +1,88 @@
+//! Reads by the edges: the whole state or one agent, after a read barrier where the answer has to
+//! be linearizable. Never on the loop's thread. Next: `mod.rs`.
+
+use std::sync::Arc;
+
+use raft::ProposeError;
+use resources::id::AgentId;
+
+use super::Handle;
+use super::view::{AgentView, Consistency, ReadFailure, View};
+use crate::leader::types::event::SessionViews;
+use crate::leader::types::request::Request;
+use crate::state::DryRun;
+
+impl Handle {
+    /// What a request would change, or every check that it fails, by a linearizable read.
+    /// Writes nothing.
+    ///
+    /// # Errors
+    /// When this master does not lead a quorum.
+    pub async fn dry_run(&self, request: &Request) -> Result<DryRun, ReadFailure> {
+        let view = self.view(Consistency::Linearizable).await?;
+        Ok(request.dry_run(&view.state))
+    }
+
+    /// The state for a read.
+    ///
+    /// # Errors
+    /// When it has to be linearizable and this master does not lead a quorum.
+    pub async fn view(&self, consistency: Consistency) -> Result<View, ReadFailure> {
+        self.catch_up(consistency).await?;
+        let (applied, frozen) = self.shared.node.freeze();
+        let term = self.shared.node.leadership().borrow().term();
+        let SessionViews { live, returned } = self.shared.sessions.borrow().clone();
+        Ok(View {
+            now: self.shared.clock.now().unwrap_or_else(|| frozen.clock()),
+            elected_at: frozen.leader().map(|leader| leader.elected_at),
+            state: Arc::new(frozen),
+            applied,
+            term,
+            sessions: live,
+            returned,
+            identity: self.shared.identity.clone(),
+            leadership: self.leadership(),
+        })
+    }
+
+    /// One agent for a read, without an image of the state.
+    ///
+    /// # Errors
+    /// As [`Handle::view`].
+    pub async fn agent(
+        &self,
+        agent_id: &AgentId,
+        consistency: Consistency,
+    ) -> Result<AgentView, ReadFailure> {
+        self.catch_up(consistency).await?;
+        let (applied, agent, clock) = self.shared.node.read_at(|applied, replica| {
+            let state = replica.state();
+            (applied, state.shared_agent(agent_id), state.clock())
+        });
+        let is_connected = self.shared.sessions.borrow().live.contains_key(agent_id);
+        let now = self.shared.clock.now().unwrap_or(clock);
+        Ok(AgentView { agent, applied, is_connected, now })
+    }
+
+    /// Waits until a read may begin.
+    async fn catch_up(&self, consistency: Consistency) -> Result<(), ReadFailure> {
+        self.shared.node.expect_sound().map_err(|_| ReadFailure::Quarantined)?;
+        match consistency {
+            Consistency::Stale => Ok(()),
+            Consistency::Linearizable => {
+                self.shared.node.read_barrier().await.map(drop).map_err(read_failure)
+            }
+        }
+    }
+}
+
+const fn read_failure(error: ProposeError) -> ReadFailure {
+    match error {
+        ProposeError::NotLeader { .. } => ReadFailure::NotLeader,
+        ProposeError::NoQuorum
+        | ProposeError::Stopped
+        | ProposeError::TooLarge { .. }
+        | ProposeError::TooNew { .. }
+        | ProposeError::Unknown => ReadFailure::NoLeader,
+    }
+}

@@ -1,0 +1,191 @@
+//! Taking and losing office: from the node's leadership to the core's term, and on to what the
+//! edges may act on. A term is assumed completely or not at all. Next: `propose.rs`.
+
+use std::time::Duration;
+
+use raft::{Leadership as NodeLeadership, ProposeError};
+use resources::id::Term;
+
+use crate::leader::handle::view::Leadership;
+use crate::leader::types::event::Event;
+use crate::leader::{Assumed, Job, Leader};
+use crate::machine::Replica;
+
+/// How long batches in flight are waited for when the loop ends.
+const LANDING: Duration = Duration::from_secs(1);
+
+/// Whether a quorum follows this leader, by what was seen at each tick.
+#[derive(Debug, Default)]
+pub(crate) struct Following {
+    was_heard: bool,
+}
+
+impl Following {
+    /// With the time since a quorum last acknowledged this leader, if it leads. One look that
+    /// finds it silent proves nothing: on a busy machine the acknowledgements wait unread for
+    /// the same processors as this loop. They were read by the next one, if there were any.
+    pub(super) fn look(&mut self, acknowledged: Option<Duration>, timeout: Duration) -> bool {
+        let is_heard = acknowledged.is_some_and(|since| since <= timeout);
+        let was_heard = std::mem::replace(&mut self.was_heard, is_heard);
+        is_heard || (acknowledged.is_some() && was_heard)
+    }
+}
+
+impl Leader {
+    pub(crate) fn leadership_changed(&mut self, events: &mut Vec<Event>) {
+        let now = *self.raft.borrow_and_update();
+        let is_over = |term| now != NodeLeadership::Leading { term };
+        if self.core.term().is_some_and(is_over) {
+            // Any change of term ends the old one completely.
+            self.sink = None;
+            events.push(Event::OfficeLost);
+            events.extend(self.proposer.lose_office());
+        }
+        self.assume();
+    }
+
+    /// Begins to assume the node's term, unless that is under way or done.
+    pub(crate) fn assume(&mut self) {
+        let NodeLeadership::Leading { term } = *self.raft.borrow() else { return };
+        if self.assuming.is_some() || self.core.term() == Some(term) {
+            return;
+        }
+        self.assuming = Some(term);
+        let node = self.node.clone();
+        self.jobs.spawn(async move {
+            let assumed = node.assume(term, |_, replica| replica.state().clock()).await;
+            Job::Assumed(term, assumed)
+        });
+    }
+
+    pub(super) fn assumed(
+        &mut self,
+        term: Term,
+        assumed: Result<Assumed, ProposeError>,
+        events: &mut Vec<Event>,
+    ) {
+        self.assuming = None;
+        let is_leading = *self.raft.borrow() == NodeLeadership::Leading { term };
+        match assumed {
+            Ok((clock, sink)) if is_leading => {
+                tracing::info!(%term, "leads");
+                self.sink = Some(sink);
+                // A new leader was just acknowledged by a quorum.
+                self.has_quorum = true;
+                self.proposer.take_office(term, clock);
+                events.push(Event::OfficeTaken { term, wall: self.config.wall.now() });
+            }
+            Ok(_) => self.assume(),
+            Err(error) => {
+                tracing::debug!(%term, %error, "the term was not assumed");
+                if !is_leading {
+                    // A later term may be waiting; the same one is tried again at the next tick.
+                    self.assume();
+                }
+            }
+        }
+    }
+
+    /// Takes note of the time since a quorum last acknowledged this leader, if it leads.
+    pub(crate) fn look_for_quorum(&mut self, acknowledged: Option<Duration>) {
+        let has_quorum = self.following.look(acknowledged, self.config.election_timeout_max);
+        let had_quorum = std::mem::replace(&mut self.has_quorum, has_quorum);
+        // The end of a term has a line of its own.
+        let Some((term, silent)) = self.core.term().zip(acknowledged) else { return };
+        if had_quorum && !has_quorum {
+            tracing::warn!(%term, ?silent, "no majority of the masters answers: nothing is served");
+        } else if has_quorum && !had_quorum {
+            tracing::info!(%term, "a majority of the masters answers again");
+        }
+    }
+
+    /// Tells the edges who leads.
+    pub(super) fn publish(&self) {
+        let now = match *self.raft.borrow() {
+            NodeLeadership::Leading { term } if self.core.term() == Some(term) => {
+                if self.has_quorum { Leadership::Leading { term } } else { Leadership::Unknown }
+            }
+            NodeLeadership::Leading { .. } | NodeLeadership::Unknown { .. } => Leadership::Unknown,
+            NodeLeadership::Following { leader, term } => {
+                if matches!(&*self.leadership.borrow(),
+                    Leadership::Following { master_id, term: known, .. }
+                        if (*master_id, *known) == (leader, term))
+                {
+                    return;
+                }
+                let met = self.node.peer_advertise(leader);
+                let advertise = met.or_else(|| {
+                    let known =
+                        |replica: &Replica| replica.state().advertised(leader).map(str::to_owned);
+                    self.node.read(known)
+                });
+                match advertise {
+                    Some(advertise) => Leadership::Following { master_id: leader, term, advertise },
+                    None => Leadership::Unknown,
+                }
+            }
+        };
+        self.leadership.send_if_modified(|known| {
+            let is_news = *known != now;
+            if is_news {
+                *known = now;
+            }
+            is_news
+        });
+    }
+}
+
+/// The end.
+impl Leader {
+    /// Ends every stream after what was sent, and answers everybody.
+    pub(crate) async fn end(mut self) {
+        self.sink = None;
+        let mut events = vec![Event::OfficeLost];
+        events.extend(self.proposer.lose_office());
+        // Who took over stays known: requests are still sent there.
+        self.leadership.send_if_modified(|known| match known {
+            Leadership::Leading { .. } => {
+                *known = Leadership::Unknown;
+                true
+            }
+            Leadership::Following { .. } | Leadership::Unknown => false,
+        });
+        self.inbox.close();
+        self.agents_inbox.close();
+        while let Ok(message) = self.inbox.try_recv().or_else(|_| self.agents_inbox.try_recv()) {
+            self.take_in(message, &mut events);
+        }
+        self.act(events).await;
+        let landing = async {
+            while let Some(job) = self.jobs.join_next().await {
+                let mut events = Vec::new();
+                self.finished(job, &mut events);
+                self.act(events).await;
+            }
+        };
+        if tokio::time::timeout(LANDING, landing).await.is_err() {
+            tracing::warn!("batches were still in flight at the end");
+        }
+        self.waiting.end();
+        self.reading.shutdown().await;
+        self.watchers.shutdown().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quorum_is_lost_at_the_second_look_that_finds_it_silent() {
+        let (timeout, soon, late) =
+            (Duration::from_millis(600), Duration::from_millis(50), Duration::from_millis(700));
+        let mut following = Following::default();
+        assert!(!following.look(Some(late), timeout), "it was never heard");
+        assert!(following.look(Some(soon), timeout));
+        assert!(following.look(Some(late), timeout), "the acknowledgement may wait unread");
+        assert!(!following.look(Some(late), timeout));
+        assert!(following.look(Some(soon), timeout));
+        assert!(!following.look(None, timeout), "who does not lead is not followed");
+    }
+}
