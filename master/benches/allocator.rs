@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion};
-use master::allocator::calls::Given;
-use master::allocator::view::{AgentResources, FrameworkView, Standing};
+use master::allocator::agents::Given;
+use master::allocator::types::{AgentResources, FrameworkView, Standing};
 use master::allocator::{Allocation, Allocator, Settings};
 use resources::collection::Resources;
 use resources::id::{AgentId, FrameworkId};

@@ -14,24 +14,16 @@
 extern crate self as master;
 
 pub mod allocator;
-pub mod backup;
 pub mod config;
-pub mod dump;
-pub mod grpc;
 pub mod history;
 pub mod leader;
 pub mod machine;
-pub mod recovery;
+pub mod offline;
+mod process;
 pub mod state;
 
-mod assembly;
-mod http;
-mod joining;
-mod lookup;
+pub mod api;
 mod metrics;
-mod policy;
-mod threads;
-mod zk;
 
 use std::io;
 use std::sync::Arc;
@@ -47,14 +39,18 @@ use tokio::runtime::Handle as Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 
-pub use crate::assembly::{Master, World};
-use crate::assembly::{leader_config, service, start_node};
+use self::api::zk;
+use self::process::acl_sync;
+use self::process::dns;
+use self::process::join;
+use crate::api::{Server, Threads};
 use crate::config::Address;
 pub use crate::config::{Config, ConfigError, Flags};
-use crate::http::{Server, Threads};
 use crate::leader::{Handle, Leader};
 use crate::machine::Replica;
-use crate::threads::Thread;
+pub use crate::process::assembly::{Master, World};
+use crate::process::assembly::{leader_config, service, start_node};
+use crate::process::threads::Thread;
 pub use raft::LOG_FILTER as CONSENSUS_LOG_FILTER;
 
 /// How long a handover of leadership may take before the process ends all the same.
@@ -125,7 +121,7 @@ async fn live(mut config: Config) -> Result<(), RunError> {
     }
     // Some clients go by the IP address alone.
     if config.ip.is_none() {
-        config.ip = lookup::ip(&config.advertise).await;
+        config.ip = dns::ip(&config.advertise).await;
     }
     let config = Arc::new(config);
     // A port that is taken changes no data.
@@ -143,8 +139,8 @@ async fn live(mut config: Config) -> Result<(), RunError> {
     for identity in [&config.identities.public, &config.identities.peer].into_iter().flatten() {
         upkeep.spawn(identity.clone().renew());
     }
-    policy::adopt(&config.authorizer, handle.acls().borrow().as_ref());
-    upkeep.spawn(policy::follow(handle.clone(), config.authorizer.clone()));
+    acl_sync::adopt(&config.authorizer, handle.acls().borrow().as_ref());
+    upkeep.spawn(acl_sync::follow(handle.clone(), config.authorizer.clone()));
     upkeep.spawn(handle.clone().steward());
     let service = service(&handle, &config);
     if config.audit_bytes > 0 {
@@ -158,7 +154,7 @@ async fn live(mut config: Config) -> Result<(), RunError> {
 
     let joining = config.join.clone().map(|join| {
         let (node, config) = (node.clone(), Arc::clone(&config));
-        tokio::spawn(async move { joining::ask(node, join, &config).await })
+        tokio::spawn(async move { join::ask(node, join, &config).await })
     });
 
     let signal = signals.recv().await;
@@ -179,7 +175,7 @@ async fn live(mut config: Config) -> Result<(), RunError> {
 
 /// Takes the port that a flag names.
 async fn listen(flag: &'static str, address: &Address) -> Result<TcpListener, RunError> {
-    http::bind(address).await.map_err(|source| {
+    api::bind(address).await.map_err(|source| {
         let address = address.to_string();
         match source.kind() {
             io::ErrorKind::AddrInUse => RunError::PortTaken { flag, address },

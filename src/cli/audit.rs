@@ -59,7 +59,7 @@ pub(super) async fn run(
             view.show(client, output, look).await
         }
         Command::Verify(Verify { work_dir: Some(dir) }) => {
-            let stretches = master::dump::trail(&dir)
+            let stretches = master::offline::dump::trail(&dir)
                 .map_err(|error| Failure::Refused(format!("{}: {error}", dir.display())))?;
             report(output, &[(dir.display().to_string(), Ok(Value::Array(stretches)))], None)
         }

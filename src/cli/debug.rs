@@ -7,7 +7,8 @@ mod secrets;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use master::dump::{self, Dump};
+use master::offline::dump;
+use master::offline::dump::Dump;
 use resources::id::LogIndex;
 
 use super::client::Client;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use master::recovery::{Report, Survivor};
+use master::offline::recovery::{Report, Survivor};
 use resources::id::LogIndex;
 use serde_json::json;
 

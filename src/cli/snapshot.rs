@@ -8,7 +8,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use master::backup::{AgentSummary, Backup, Summary};
+use master::offline::backup::{AgentSummary, Backup, Summary};
 use resources::id::MasterId;
 use serde_json::{Value, json};
 

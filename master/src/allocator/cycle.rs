@@ -8,10 +8,10 @@
 use resources::time::Timestamp;
 
 use super::Allocator;
-use super::agent::AgentIndex;
-use super::drf::NodeId;
-use super::turn::{Run, Stage};
-use super::view::{Allocation, Part};
+use super::agents::entry::AgentIndex;
+use super::allocate::{Run, Stage};
+use super::fairness::drf::NodeId;
+use super::types::{Allocation, Part};
 
 /// Above so many frameworks with news, agents are shown to everybody in order instead.
 const FRESH_CLIENTS_MAX: usize = 16;

@@ -7,11 +7,11 @@ use resources::role::Role;
 use resources::time::Timestamp;
 
 use super::Allocator;
-use super::agent::Agent;
-use super::clients::Clients;
-use super::drf::NodeId;
+use super::agents::entry::Agent;
+use super::allocate::Run;
+use super::fairness::drf::NodeId;
+use super::frameworks::clients::Clients;
 use super::obstacle::{Finding, Measure, Obstacle, Taker};
-use super::turn::Run;
 
 impl Allocator {
     /// What a framework would be offered of these agents in each of its roles, if it came next, or

@@ -20,24 +20,16 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-mod agent;
+pub mod agents;
+mod allocate;
 mod amounts;
-pub mod calls;
-mod clients;
-pub mod constraints;
 mod cycle;
-mod drf;
 mod explain;
-mod few;
-mod filters;
-mod frameworks;
-mod free;
-mod ledger;
+mod fairness;
+pub mod frameworks;
 pub mod obstacle;
-mod quota;
-mod share;
-mod turn;
-pub mod view;
+pub mod types;
+mod vec_map;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,15 +38,15 @@ use resources::id::{AgentId, FrameworkId};
 use resources::role::Role;
 use resources::time::Timestamp;
 
-use self::agent::{Agent, AgentIndex};
+use self::agents::entry::{Agent, AgentIndex};
+use self::agents::filters::Filters;
+use self::agents::ledger::Books;
 use self::amounts::Kinds;
-use self::clients::Clients;
-use self::drf::{NodeId, Tree};
-use self::filters::Filters;
+use self::fairness::drf::{NodeId, Tree};
+use self::fairness::quota::Quotas;
 use self::frameworks::Framework;
-use self::ledger::Books;
-use self::quota::Quotas;
-pub use self::view::{Allocation, Part, Settings};
+use self::frameworks::clients::Clients;
+pub use self::types::{Allocation, Part, Settings};
 use crate::state::owners::GuardedRoles;
 
 /// A new leader's wait for the agents it knows.

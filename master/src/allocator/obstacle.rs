@@ -9,7 +9,7 @@ use resources::id::{AgentId, FrameworkId};
 use resources::role::Role;
 use resources::value::Scalar;
 
-use super::view::MinAllocatable;
+use super::types::MinAllocatable;
 
 /// The check that says no, of those that a run makes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

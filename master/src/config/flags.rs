@@ -7,10 +7,10 @@ use std::time::Duration;
 use clap::Args;
 
 use super::DormantFlags;
-use super::forgetting::ForgettingFlags;
-use super::removal::RemovalFlags;
+use super::agent_gc::ForgettingFlags;
+use super::agent_removal::RemovalFlags;
+use super::observability::WatchingFlags;
 use super::tls::TlsFlags;
-use super::watching::WatchingFlags;
 
 /// The default of `--listen`.
 const LISTEN_DEFAULT: &str = "127.0.0.1:5050";

@@ -4,16 +4,16 @@
 //! `members.rs`, `tls.rs`, `dormant.rs`, `offers.rs`, this file.
 
 mod address;
-mod dormant;
+mod agent_gc;
+mod agent_removal;
 mod exposure;
 mod flags;
-mod forgetting;
+mod ignored;
 mod join;
 mod members;
+mod observability;
 mod offers;
-mod removal;
 mod tls;
-mod watching;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -31,8 +31,8 @@ use crate::{allocator, leader};
 
 pub use self::tls::{Identities, TlsFlags};
 pub use address::{Address, InvalidAddress};
-pub use dormant::DormantFlags;
 pub use flags::Flags;
+pub use ignored::DormantFlags;
 pub use join::{InvalidJoin, Join};
 
 /// Distance of the default peer port from the public port.

@@ -11,7 +11,7 @@ use resources::weight::{InvalidWeight, Weight};
 use super::flags::duration_text;
 use super::{ConfigError, Flags, NAMED_CHARACTERS_MAX};
 use crate::allocator::Settings;
-use crate::allocator::view::MinAllocatable;
+use crate::allocator::types::MinAllocatable;
 
 impl Flags {
     /// How resources are allocated.

@@ -1,6 +1,6 @@
 //! Agents by state, and how they came. Next: `amounts.rs`.
 
-use super::facts::Facts;
+use super::inputs::Facts;
 use super::{Sample, count, number};
 use crate::leader::AgentCounts;
 

@@ -3,8 +3,8 @@
 
 use resources::value::Scalar;
 
-use super::facts::Facts;
-use super::sums::Claim;
+use super::inputs::Facts;
+use super::totals::Claim;
 use super::{Sample, number};
 
 pub(super) fn samples(facts: &Facts) -> Vec<Sample> {

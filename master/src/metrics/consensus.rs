@@ -1,7 +1,7 @@
 //! Where this master stands in the log, how fast its disk is, and what it did about leaders
 //! that died. Next: `../http/read.rs`.
 
-use super::facts::RaftFacts;
+use super::inputs::RaftFacts;
 use super::{Sample, count, flag, number};
 
 pub(super) fn samples(raft: &RaftFacts) -> Vec<Sample> {

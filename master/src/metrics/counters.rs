@@ -7,7 +7,7 @@ use http::StatusCode;
 use resources::operation::Operation;
 
 use super::Sample;
-use super::facts::{OPERATIONS, kind};
+use super::inputs::{OPERATIONS, kind};
 
 /// Classes of HTTP answers.
 const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];

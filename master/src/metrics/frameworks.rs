@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 
 use resources::task::TaskState;
 
-use super::facts::Facts;
-use super::sums::FrameworkFacts;
+use super::inputs::Facts;
+use super::totals::FrameworkFacts;
 use super::{Sample, count, flag, number};
 use crate::leader::OfferCounts;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use resources::time::Timestamp;
 
-use super::facts::{Facts, OPERATIONS};
+use super::inputs::{Facts, OPERATIONS};
 use super::{Sample, StateFacts, count, number};
 use crate::leader::OperationCounts;
 

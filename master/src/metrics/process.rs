@@ -4,7 +4,7 @@ use std::fs;
 
 use edge::system::{self, kibibytes};
 
-use super::facts::Facts;
+use super::inputs::Facts;
 use super::{Sample, count, flag, number};
 
 /// Ticks of `/proc/PID/stat`, the same on every Linux that this runs on.

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use resources::value::Scalar;
 
 use super::Sample;
-use super::facts::Facts;
-use super::sums::QuotaFacts;
+use super::inputs::Facts;
+use super::totals::QuotaFacts;
 
 pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
     facts.state.quotas.iter().flat_map(of_role).collect()

@@ -8,7 +8,7 @@ use resources::role::Role;
 use resources::value::{Scalar, Value};
 
 use super::Sample;
-use super::facts::{Facts, TOTALS};
+use super::inputs::{Facts, TOTALS};
 
 /// Most roles with series of their own: frameworks may call their roles anything. What is held
 /// for others stands in series without a role.

@@ -34,10 +34,12 @@ use resources::resource::Resource;
 use resources::role::Role;
 use resources::time::Timestamp;
 
-use master::allocator::calls::Given;
-use master::allocator::constraints::{Constraint, Constraints, Pattern, Predicate, Selector};
+use master::allocator::agents::Given;
+use master::allocator::frameworks::constraints::{
+    Constraint, Constraints, Pattern, Predicate, Selector,
+};
 use master::allocator::obstacle::{Finding, Measure, Taker};
-use master::allocator::view::{
+use master::allocator::types::{
     AgentProfile, AgentResources, Capabilities, FrameworkView, MinAllocatable, REFUSE_DEFAULT,
     Standing,
 };

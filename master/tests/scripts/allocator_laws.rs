@@ -11,8 +11,8 @@ use resources::quota::Quota;
 use resources::role::Role;
 use resources::time::Timestamp;
 
-use master::allocator::calls::Given;
-use master::allocator::view::{AgentResources, Capabilities, FrameworkView, Standing};
+use master::allocator::agents::Given;
+use master::allocator::types::{AgentResources, Capabilities, FrameworkView, Standing};
 use master::allocator::{Allocation, Allocator, Settings};
 
 use super::notation;

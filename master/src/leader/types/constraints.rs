@@ -14,7 +14,9 @@ use proto::mesos::v1::scheduler::{AttributeConstraint, attribute_constraint};
 use resources::opaque::Opaque;
 use resources::role::Role;
 
-use crate::allocator::constraints::{Constraint, Constraints, Pattern, Predicate, Selector};
+use crate::allocator::frameworks::constraints::{
+    Constraint, Constraints, Pattern, Predicate, Selector,
+};
 
 /// The constraints per role. A role without an entry is not constrained.
 ///

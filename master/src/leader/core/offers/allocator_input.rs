@@ -12,7 +12,7 @@ use resources::time::Timestamp;
 
 use super::Offers;
 use crate::allocator::obstacle::Finding;
-use crate::allocator::view::{
+use crate::allocator::types::{
     AgentProfile, AgentResources, Capabilities, FrameworkView, MinAllocatable, Standing,
 };
 use crate::leader::core::handlers::explain::Question;

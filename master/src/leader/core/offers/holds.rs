@@ -11,7 +11,7 @@ use resources::role::Role;
 use resources::time::Timestamp;
 
 use super::{Offers, given};
-use crate::allocator::calls::Given;
+use crate::allocator::agents::Given;
 use crate::leader::types::event::AskId;
 use crate::leader::types::scheduler::{Offer, SchedulerCall};
 use crate::state::State;

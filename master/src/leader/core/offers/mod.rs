@@ -26,8 +26,8 @@ use resources::resource::Resource;
 use resources::time::Timestamp;
 
 pub(crate) use self::holds::{Hold, Taken, Taking};
-use crate::allocator::calls::Given;
-use crate::allocator::view::REFUSE_DEFAULT;
+use crate::allocator::agents::Given;
+use crate::allocator::types::REFUSE_DEFAULT;
 use crate::allocator::{Allocation, Allocator, Part, Settings};
 use crate::leader::types::event::{AskId, CallId};
 use crate::leader::types::scheduler::Offer;

@@ -1,0 +1,218 @@
+//! Refusals: a framework that declined some resources of an agent in a role is not offered any
+//! part of them again until the refusal ends (spec §4.4). Must not know what is free. Next:
+//! `quota.rs`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use resources::collection::Resources;
+use resources::time::Timestamp;
+
+use super::entry::AgentIndex;
+use crate::allocator::fairness::drf::NodeId;
+use crate::allocator::vec_map::Few;
+
+/// Refusals kept per framework, role and agent; beyond it the one that ends first goes.
+pub(super) const FILTERS_PER_PAIR_MAX: usize = 16;
+
+#[derive(Debug)]
+struct Filter {
+    refused: Resources,
+    ends: Timestamp,
+    serial: u64,
+}
+
+/// All refusals in force.
+#[derive(Debug, Default)]
+pub(crate) struct Filters {
+    by_agent: Vec<Few<NodeId, Vec<Filter>>>,
+    by_client: BTreeSet<(NodeId, AgentIndex)>,
+    ends: BTreeMap<(Timestamp, u64), (AgentIndex, NodeId)>,
+    serial: u64,
+}
+
+impl Filters {
+    /// Adds a refusal. One that another covers for as long is not kept.
+    pub(super) fn install(
+        &mut self,
+        agent: AgentIndex,
+        client: NodeId,
+        refused: Resources,
+        ends: Timestamp,
+    ) {
+        if self.by_agent.len() <= agent.0 {
+            self.by_agent.resize_with(agent.0 + 1, Few::default);
+        }
+        let (filters, _) = self.by_agent[agent.0].get_or_insert(client, Vec::new());
+        if filters.iter().any(|old| old.ends >= ends && old.refused.contains(&refused)) {
+            return;
+        }
+        let ended = &mut self.ends;
+        filters.retain(|old| {
+            let is_covered = old.ends <= ends && refused.contains(&old.refused);
+            if is_covered {
+                ended.remove(&(old.ends, old.serial));
+            }
+            !is_covered
+        });
+        if filters.len() >= FILTERS_PER_PAIR_MAX {
+            let first = filters.iter().enumerate().min_by_key(|(_, old)| (old.ends, old.serial));
+            if let Some(at) = first.map(|(at, _)| at) {
+                let old = filters.swap_remove(at);
+                self.ends.remove(&(old.ends, old.serial));
+            }
+        }
+        let serial = self.serial;
+        self.serial += 1;
+        filters.reserve_exact(1);
+        filters.push(Filter { refused, ends, serial });
+        self.ends.insert((ends, serial), (agent, client));
+        self.by_client.insert((client, agent));
+    }
+
+    /// Whether the framework refused all of these parts together: one refusal covers each.
+    pub(crate) fn refuse<'a>(
+        &self,
+        agent: AgentIndex,
+        client: NodeId,
+        parts: impl Iterator<Item = &'a Resources> + Clone,
+    ) -> bool {
+        self.covering(agent, client, parts).next().is_some()
+    }
+    /// When this is refused no more, if it is now.
+    pub(crate) fn refused_until(
+        &self,
+        agent: AgentIndex,
+        client: NodeId,
+        part: &Resources,
+    ) -> Option<Timestamp> {
+        self.covering(agent, client, std::iter::once(part)).map(|filter| filter.ends).max()
+    }
+    /// The refusals that each cover all of these parts.
+    fn covering<'a>(
+        &self,
+        agent: AgentIndex,
+        client: NodeId,
+        parts: impl Iterator<Item = &'a Resources> + Clone,
+    ) -> impl Iterator<Item = &Filter> {
+        let own = self.by_agent.get(agent.0).and_then(|own| own.get(&client));
+        let covers =
+            move |filter: &&Filter| parts.clone().all(|part| filter.refused.contains(part));
+        own.into_iter().flatten().filter(covers)
+    }
+    /// Something that is refused of an agent.
+    pub(crate) fn any_of(&self, agent: AgentIndex) -> Option<&Resources> {
+        let (_, filters) = self.by_agent.get(agent.0)?.iter().next()?;
+        Some(&filters.last()?.refused)
+    }
+    /// Whether there is any refusal of this pair.
+    pub(crate) fn has(&self, agent: AgentIndex, client: NodeId) -> bool {
+        self.by_agent.get(agent.0).is_some_and(|own| own.get(&client).is_some())
+    }
+
+    /// Takes out the refusals that ended by `now` and says of whom.
+    pub(crate) fn expire(&mut self, now: Timestamp) -> Vec<(AgentIndex, NodeId)> {
+        let mut ended = Vec::new();
+        while let Some(entry) = self.ends.first_entry() {
+            let (ends, serial) = *entry.key();
+            if ends > now {
+                break;
+            }
+            let (agent, client) = entry.remove();
+            if let Some(filters) = self.by_agent[agent.0].get_mut(&client) {
+                filters.retain(|filter| filter.serial != serial);
+                if filters.is_empty() {
+                    self.by_agent[agent.0].remove(&client);
+                    self.by_client.remove(&(client, agent));
+                }
+            }
+            ended.push((agent, client));
+        }
+        ended
+    }
+    /// Takes out all of a framework's in one role.
+    pub(crate) fn clear_client(&mut self, client: NodeId) {
+        let span = (client, AgentIndex(0))..=(client, AgentIndex(usize::MAX));
+        let pairs: Vec<_> = self.by_client.range(span).copied().collect();
+        for (client, agent) in pairs {
+            self.clear_pair(agent, client);
+        }
+    }
+    /// Takes out all on one agent.
+    pub(super) fn clear_agent(&mut self, agent: AgentIndex) {
+        let Some(own) = self.by_agent.get(agent.0) else { return };
+        let clients: Vec<NodeId> = own.iter().map(|(client, _)| *client).collect();
+        for client in clients {
+            self.clear_pair(agent, client);
+        }
+    }
+    fn clear_pair(&mut self, agent: AgentIndex, client: NodeId) {
+        self.by_client.remove(&(client, agent));
+        for filter in self.by_agent[agent.0].remove(&client).unwrap_or_default() {
+            self.ends.remove(&(filter.ends, filter.serial));
+        }
+    }
+    /// How many agents a framework refuses something of, in one role.
+    pub(crate) fn count_of(&self, client: NodeId) -> usize {
+        self.by_client.range((client, AgentIndex(0))..=(client, AgentIndex(usize::MAX))).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use resources::resource::Resource;
+    use resources::value::{Scalar, Value};
+
+    use super::*;
+
+    const AGENT: AgentIndex = AgentIndex(3);
+    const CLIENT: NodeId = NodeId(7);
+
+    fn cpus(number: i64) -> Resources {
+        let value = Value::Scalar(Scalar::from_milli(number * 1000));
+        [Resource::plain("cpus", value)].into_iter().collect()
+    }
+    fn at(seconds: u64) -> Timestamp {
+        Timestamp::default() + Duration::from_secs(seconds)
+    }
+    fn refuses(filters: &Filters, number: i64) -> bool {
+        filters.refuse(AGENT, CLIENT, [cpus(number)].iter())
+    }
+
+    #[test]
+    fn a_refusal_covers_no_more_than_it_names() {
+        let mut filters = Filters::default();
+        filters.install(AGENT, CLIENT, cpus(2), at(5));
+        assert!(refuses(&filters, 1) && refuses(&filters, 2) && !refuses(&filters, 3));
+        assert!(filters.expire(at(4)).is_empty());
+        assert_eq!(filters.expire(at(5)), [(AGENT, CLIENT)]);
+        assert!(!filters.has(AGENT, CLIENT));
+    }
+
+    #[test]
+    fn covered_refusals_are_not_kept() {
+        let mut filters = Filters::default();
+        filters.install(AGENT, CLIENT, cpus(2), at(5));
+        filters.install(AGENT, CLIENT, cpus(1), at(4));
+        assert_eq!(filters.ends.len(), 1);
+        filters.install(AGENT, CLIENT, cpus(3), at(6));
+        assert_eq!(filters.ends.len(), 1);
+        filters.install(AGENT, CLIENT, cpus(1), at(9));
+        assert_eq!(filters.ends.len(), 2);
+        assert_eq!(filters.expire(at(6)).len(), 1);
+        assert!(refuses(&filters, 1) && !refuses(&filters, 2));
+    }
+
+    #[test]
+    fn refusals_per_pair_are_bounded() {
+        let mut filters = Filters::default();
+        for step in 0..40 {
+            filters.install(AGENT, CLIENT, cpus(40 - step), at(step.unsigned_abs() + 1));
+        }
+        assert_eq!(filters.ends.len(), FILTERS_PER_PAIR_MAX);
+        assert!(!refuses(&filters, 40) && refuses(&filters, 1));
+        filters.clear_client(CLIENT);
+        assert!(filters.ends.is_empty() && filters.by_client.is_empty());
+    }
+}

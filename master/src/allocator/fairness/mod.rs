@@ -1,0 +1,5 @@
+//! Fairness.
+
+pub(super) mod drf;
+pub(super) mod quota;
+mod share;

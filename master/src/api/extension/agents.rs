@@ -1,0 +1,323 @@
+//! Reads that Mesos does not have: this master's place in the cluster, agents with their
+//! sequence numbers. Must not be needed by any Mesos client.
+//! Next: `operations.rs`, `transaction.rs`, `reconcile.rs`, `inventory.rs`.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use axum::response::Response;
+use resources::form::ResourceForm;
+use resources::id::{AgentId, LogIndex, Principal};
+use resources::resource::Resource;
+use resources::time::Timestamp;
+use serde::Serialize;
+
+use super::reconcile;
+use super::reconcile::Discrepancy;
+use crate::api::App;
+use crate::api::render::unversioned;
+use crate::api::request::error::Failure;
+use crate::api::request::selection::Selection;
+use crate::api::request::{Incoming, staleness};
+use crate::api::unversioned::read::json;
+use crate::auth::Viewer;
+use crate::leader::{AgentView, Consistency, Leadership, View};
+use crate::state::LEVEL;
+use crate::state::activation::Activation;
+use crate::state::agents::Agent;
+use crate::state::gone::Gone;
+use crate::state::presence::Presence;
+
+/// The body of `/api/v1/server`.
+#[derive(Serialize)]
+struct Server {
+    id: u64,
+    role: &'static str,
+    term: u64,
+    leader: Option<Leader>,
+    /// As this master knows them, also without a leader.
+    members: Vec<super::servers::Entry>,
+    last_log: u64,
+    committed: u64,
+    applied: u64,
+    digest: Digest,
+    cluster_id: Option<String>,
+    advertise: String,
+    /// How long the disk has owed an answer, when it is late.
+    disk_stalled_seconds: Option<f64>,
+    /// Whether its disk is full: then it leads only if no other can.
+    disk_full: bool,
+    /// 99th percentile of the log's recent writes, each with one sync.
+    fsync_p99_seconds: Option<f64>,
+    /// The shortest election timeout in force: a slow disk may have raised it.
+    election_timeout_seconds: f64,
+    /// This master's clock, in Unix time.
+    time: f64,
+    /// How this master's state was found to differ; while it is rebuilt.
+    quarantine: Option<Quarantine>,
+    /// The last entry at which the leader compared the states of all masters.
+    compared: Option<u64>,
+    /// How often this master's state was found to differ since its start.
+    divergences: u64,
+    version: &'static str,
+    /// The feature level in force, and the highest that this program knows: they differ until all
+    /// masters have said that they know it.
+    level: u32,
+    level_known: u32,
+}
+
+/// A state that is not that of the majority.
+#[derive(Serialize)]
+struct Quarantine {
+    index: u64,
+    sha256: String,
+    majority_sha256: String,
+}
+
+#[derive(Serialize)]
+struct Leader {
+    id: u64,
+    advertise: String,
+}
+
+/// Hash of all batches and responses up to an index: equal on every master.
+#[derive(Serialize)]
+struct Digest {
+    index: u64,
+    sha256: String,
+}
+
+/// What this master knows of itself; never redirected.
+pub(crate) fn server(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
+    let status = app.handle.status();
+    let own = &app.config;
+    // Role and term from one look: consensus hears of a new term a moment before the role changes.
+    let (role, term, leader) = match app.handle.leadership() {
+        Leadership::Leading { term } => {
+            let advertise = own.advertise.to_string();
+            ("leader", term, Some(Leader { id: own.id.0, advertise }))
+        }
+        Leadership::Following { master_id, advertise, term } => {
+            ("follower", term, Some(Leader { id: master_id.0, advertise }))
+        }
+        Leadership::Unknown => ("candidate", status.term, None),
+    };
+    let (index, sha256) = status.digest;
+    let server = Server {
+        id: own.id.0,
+        role,
+        term: term.0,
+        leader,
+        members: super::servers::entries(app),
+        last_log: number(status.last_log),
+        committed: number(status.committed),
+        applied: number(status.applied),
+        digest: Digest { index: index.0, sha256: hex(&sha256) },
+        cluster_id: status.cluster_id,
+        advertise: own.advertise.to_string(),
+        disk_stalled_seconds: status.disk_stalled.map(|stalled| stalled.as_secs_f64()),
+        disk_full: status.is_full,
+        fsync_p99_seconds: status.commit_p99.map(|p99| p99.as_secs_f64()),
+        election_timeout_seconds: status.timing.election_timeout.as_secs_f64(),
+        time: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
+        quarantine: status.quarantine.map(|found| Quarantine {
+            index: found.index.0,
+            sha256: hex(&found.ours),
+            majority_sha256: hex(&found.theirs),
+        }),
+        compared: status.compared.index.map(|index| index.0),
+        divergences: status.compared.divergences,
+        version: crate::api::render::version::HOLDFAST_VERSION,
+        level: app.handle.level(),
+        level_known: LEVEL,
+    };
+    json(incoming, &server)
+}
+
+/// One entry of `/api/v1/agents`.
+#[derive(Serialize)]
+struct AgentEntry<'a> {
+    id: &'a str,
+    checkpoint_id: &'a str,
+    /// The only principal that may register it.
+    principal: Option<&'a str>,
+    hostname: &'a str,
+    address: String,
+    version: &'a str,
+    status: String,
+    connected: bool,
+    presence: &'static str,
+    /// While it is away: in how many seconds it is unreachable.
+    unreachable_in: Option<f64>,
+    /// Wall time since which it is unreachable, or unregistered, or gone.
+    absent_since: Option<f64>,
+    activation: &'static str,
+    drain: Option<DrainEntry>,
+    tasks: usize,
+    resource_version: u64,
+    confirmed_seq: u64,
+    last_seq: u64,
+    pending: usize,
+    unavailable: Vec<ResourceForm>,
+    total: Vec<ResourceForm>,
+    /// How its disk differs from the log; none when it does not.
+    discrepancy: Option<Discrepancy>,
+}
+
+/// How an agent is being drained, or was.
+#[derive(Serialize)]
+struct DrainEntry {
+    since: f64,
+    max_grace_secs: Option<f64>,
+    mark_gone: bool,
+}
+
+/// One entry of `/api/v1/agents?gone=true`, oldest first.
+#[derive(Serialize)]
+struct GoneEntry<'a> {
+    id: &'a str,
+    checkpoint_id: &'a str,
+    hostname: &'a str,
+    address: String,
+    presence: &'static str,
+    absent_since: f64,
+    /// Its last reservations and volumes, of agents that went lately.
+    held: Vec<ResourceForm>,
+}
+
+/// What agents can be selected by.
+const AGENT_FIELDS: &[&str] = &[
+    "id",
+    "hostname",
+    "status",
+    "connected",
+    "presence",
+    "activation",
+    "version",
+    "checkpoint_id",
+    GONE,
+];
+/// What gone agents can be selected by.
+const GONE_FIELDS: &[&str] = &["id", "hostname", "checkpoint_id", GONE];
+/// The parameter that asks for those.
+const GONE: &str = "gone";
+
+/// Agents on record, whether they are there or not; with `?gone=true` those which were given up.
+pub(crate) fn agents(app: &App, view: &View, incoming: &Incoming) -> Result<Response, Failure> {
+    let viewer = app.viewer(incoming);
+    if incoming.query()?.get(GONE).is_some_and(|gone| gone == "true") {
+        let mut selection = Selection::of(incoming, GONE_FIELDS)?;
+        selection.take(GONE);
+        let place = |gone: &Gone| [format!("{:020}", gone.number), String::new()];
+        let gone = view.state.gone_agents().map(|gone| (place(gone), gone_entry(&viewer, gone)));
+        return selection.answer(incoming, gone);
+    }
+    let mut selection = Selection::of(incoming, AGENT_FIELDS)?;
+    selection.take(GONE);
+    let entries = view.state.agents().map(|agent| {
+        let entry = entry(&viewer, agent, view.is_connected(&agent.id), view.now);
+        ([agent.id.to_string(), String::new()], entry)
+    });
+    selection.answer(incoming, entries)
+}
+
+fn entry<'a>(
+    viewer: &Viewer<'_>,
+    agent: &'a Agent,
+    is_connected: bool,
+    now: Timestamp,
+) -> AgentEntry<'a> {
+    let forms = |resources: &mut dyn Iterator<Item = &Resource>| {
+        resources.filter(|resource| viewer.sees(resource)).map(unversioned::form).collect()
+    };
+    AgentEntry {
+        id: agent.id.as_str(),
+        checkpoint_id: agent.checkpoint_id.as_str(),
+        principal: agent.principal.as_ref().map(Principal::as_str),
+        hostname: &agent.info.hostname,
+        address: unversioned::authority(&agent.info.host, agent.info.port),
+        version: &agent.info.version,
+        status: agent.status.to_string(),
+        connected: is_connected,
+        presence: presence(agent),
+        unreachable_in: agent.presence.away().map(|away| away.deadline.since(now).as_secs_f64()),
+        absent_since: match agent.presence {
+            Presence::Here | Presence::Away(_) => None,
+            Presence::Unreachable { since: at } | Presence::Unregistered { at } => {
+                Some(unversioned::seconds(at))
+            }
+        },
+        activation: activation(agent),
+        drain: agent.activation.drain().map(|drain| DrainEntry {
+            since: unversioned::seconds(drain.since),
+            max_grace_secs: drain.max_grace.map(|grace| grace.as_secs_f64()),
+            mark_gone: drain.mark_gone,
+        }),
+        tasks: agent.tasks.len(),
+        resource_version: agent.resource_version,
+        confirmed_seq: agent.confirmed_seq.0,
+        last_seq: agent.last_given().0,
+        pending: agent.pending.len(),
+        unavailable: forms(&mut agent.unavailable.iter()),
+        total: forms(&mut agent.total.iter()),
+        discrepancy: reconcile::discrepancy(agent, viewer),
+    }
+}
+
+/// Whether an agent is there, in one word.
+pub(crate) const fn presence(agent: &Agent) -> &'static str {
+    match agent.presence {
+        Presence::Here => "HERE",
+        Presence::Away(_) => "AWAY",
+        Presence::Unreachable { .. } => "UNREACHABLE",
+        Presence::Unregistered { .. } => "UNREGISTERED",
+    }
+}
+
+/// Whether an agent is to be used, in one word.
+pub(crate) const fn activation(agent: &Agent) -> &'static str {
+    match agent.activation {
+        Activation::Active => "ACTIVE",
+        Activation::Deactivated => "DEACTIVATED",
+        Activation::Draining(_) => "DRAINING",
+        Activation::Drained(_) => "DRAINED",
+    }
+}
+
+/// One agent: the read that clients make most, so it takes nothing but the agent.
+pub(crate) async fn agent(
+    app: &App,
+    incoming: &Incoming,
+    consistency: Consistency,
+    id: &str,
+) -> Result<Response, Failure> {
+    let unknown = || Failure::NotFound(format!("No agent found with ID '{id}'"));
+    let Ok(agent_id) = AgentId::parse(id) else { return Err(unknown()) };
+    let read = app.until_read(incoming, || app.handle.agent(&agent_id, consistency)).await?;
+    let AgentView { agent, applied, is_connected, now } = read;
+    let agent = agent.ok_or_else(unknown)?;
+    let entry = entry(&app.viewer(incoming), &agent, is_connected, now);
+    let mut response = json(incoming, &entry)?;
+    staleness::mark(app, consistency, applied, &mut response);
+    Ok(response)
+}
+
+fn gone_entry<'a>(viewer: &Viewer<'_>, gone: &'a Gone) -> GoneEntry<'a> {
+    GoneEntry {
+        id: gone.agent_id.as_str(),
+        checkpoint_id: gone.checkpoint_id.as_str(),
+        hostname: &gone.info.hostname,
+        address: unversioned::authority(&gone.info.host, gone.info.port),
+        presence: "GONE",
+        absent_since: unversioned::seconds(gone.at),
+        held: gone.held.iter().filter(|held| viewer.sees(held)).map(unversioned::form).collect(),
+    }
+}
+
+/// An index as a number, 0 for none yet.
+fn number(index: Option<LogIndex>) -> u64 {
+    index.map_or(0, |index| index.0)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

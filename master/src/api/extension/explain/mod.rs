@@ -1,0 +1,218 @@
+//! EXPLAIN (contract, extensions): why a reservation, a volume or an offer does not come about,
+//! agent by agent, each with the first check that fails. Asks the checks of the real call and of
+//! the allocator, and tells what the reader may see. Must not decide anything. Next:
+//! `explain/offers.rs`.
+
+mod offers;
+
+use http::StatusCode;
+use proto::convert;
+use proto::mesos::v1;
+use proto::mesos::v1::master::response::explain::{Check, Finding};
+use proto::mesos::v1::master::response::{Explain, Type};
+use proto::mesos::v1::master::{Response, call};
+use proto::mesos::v1::offer;
+use resources::id::AgentId;
+use resources::operation::Operation;
+
+use super::agents;
+use crate::api::App;
+use crate::api::render::v1_messages;
+use crate::api::request::Incoming;
+use crate::api::request::error::{Failure, Refused, Report};
+use crate::api::request::options::Earnest;
+use crate::api::write::admission::Asked;
+use crate::api::write::{admission, disk_full};
+use crate::auth::Viewer;
+use crate::leader::{Consistency, View};
+use crate::state::codec::encoded_bytes;
+use crate::state::explain::Explained;
+use crate::state::{Agent, AgentStatus, Rejection};
+
+/// Operations that are tried on each agent: enough for a reservation and the volumes on it.
+const OPERATIONS_MAX: usize = 16;
+/// Their encoded size. They are tried on every agent, and each finding may repeat them.
+const OPERATIONS_BYTES_MAX: u64 = 64 << 10;
+
+/// Answers the call.
+pub(crate) async fn call(
+    app: &App,
+    incoming: &Incoming,
+    asked: call::Explain,
+) -> Result<Response, Failure> {
+    let call::Explain { operations, framework_id, role, agent_id } = asked;
+    let view = app.view(incoming, Consistency::Linearizable).await?;
+    let agents = agents(&view, agent_id.as_ref())?;
+    let findings = match &framework_id {
+        Some(framework_id) if operations.is_empty() => {
+            let asked = (framework_id, role.as_deref());
+            offers::explain(app, incoming, &view, asked, &agents).await?
+        }
+        None if !operations.is_empty() => {
+            explain(app, incoming, &view, wanted(operations)?, &agents).await?
+        }
+        Some(_) | None => {
+            let text = "Expecting either 'explain.operations' or 'explain.framework_id'";
+            return Err(Failure::bad_request(text));
+        }
+    };
+    let explain = Some(Explain { findings });
+    Ok(Response { r#type: Some(Type::Explain.into()), explain, ..Response::default() })
+}
+
+/// The agents on record, or the one that is asked about.
+fn agents<'a>(view: &'a View, only: Option<&v1::AgentId>) -> Result<Vec<&'a Agent>, Failure> {
+    let is_meant = |agent: &&Agent| only.is_none_or(|id| id.value == agent.id.as_str());
+    let agents: Vec<&Agent> = view.state.agents().filter(is_meant).collect();
+    match agents.is_empty() && only.is_some() {
+        true => Err(Failure::bad_request("No agent found with specified ID")),
+        false => Ok(agents),
+    }
+}
+
+fn wanted(operations: Vec<offer::Operation>) -> Result<Vec<Operation>, Failure> {
+    if operations.len() > OPERATIONS_MAX {
+        let text = format!("Expecting at most {OPERATIONS_MAX} operations to explain");
+        return Err(Failure::bad_request(text));
+    }
+    let operations = operations.into_iter().map(convert::operation::from_wire);
+    let operations: Vec<Operation> = operations.collect::<Result<_, _>>()?;
+    let bytes = encoded_bytes(&operations);
+    if bytes > OPERATIONS_BYTES_MAX {
+        return Err(Failure::OverLimit(format!(
+            "The operations to explain take {bytes} bytes; the limit is {OPERATIONS_BYTES_MAX}. \
+             Try them on one agent with ?dry_run=true"
+        )));
+    }
+    let is_wish =
+        |wanted: &Operation| matches!(wanted, Operation::Reserve { .. } | Operation::Create { .. });
+    match operations.iter().all(is_wish) {
+        true => Ok(operations),
+        false => Err(Failure::bad_request(
+            "Expecting RESERVE and CREATE only: others are tried on their agent by ?dry_run=true",
+        )),
+    }
+}
+
+/// What each agent would answer to the operations.
+async fn explain(
+    app: &App,
+    incoming: &Incoming,
+    view: &View,
+    operations: Vec<Operation>,
+    agents: &[&Agent],
+) -> Result<Vec<Finding>, Failure> {
+    let Some(first) = agents.first() else { return Ok(Vec::new()) };
+    if let Err(failure) = permitted(app, incoming, &first.id, &operations).await {
+        // It is so on every agent, and the real call would look no further.
+        return match failure.status() {
+            StatusCode::FORBIDDEN => Ok(vec![refused(Check::Permission, &failure)]),
+            StatusCode::INSUFFICIENT_STORAGE => Ok(vec![refused(Check::MasterDisk, &failure)]),
+            _ => Err(failure),
+        };
+    }
+    let (viewer, principal) = (app.viewer(incoming), incoming.principal.as_ref());
+    let findings = agents.iter().map(|agent| {
+        let mut finding = match view.state.explain(principal, &agent.id, &operations) {
+            None => Finding::default(),
+            Some(explained) => told(explained, &viewer)?,
+        };
+        // The real call has Mesos' words for it, as if there were no such agent.
+        if !agent.is_counted() && finding.check == Some(Check::Agent.into()) {
+            finding.message = Some(format!("Agent {} takes no calls until it is back", agent.id));
+            finding.hint = Some("Bring it back, or choose another agent".to_owned());
+        }
+        Ok(of_agent(view, &viewer, agent, finding))
+    });
+    findings.collect()
+}
+
+/// Whether the caller might make the real call at all, wherever it went.
+async fn permitted(
+    app: &App,
+    incoming: &Incoming,
+    agent_id: &AgentId,
+    operations: &[Operation],
+) -> Result<(), Failure> {
+    let asked = operations.iter().map(|operation| (agent_id.clone(), operation.clone()));
+    match asked.collect::<Vec<Asked>>().as_slice() {
+        [only] => admission::operation(app, incoming, Earnest::Real, only).await?,
+        several => admission::transaction(app, incoming, Earnest::Real, several).await?,
+    }
+    disk_full::check(app, operations)
+}
+
+/// A refusal as a finding. What is wrong with the request itself is no agent's matter, and the
+/// answer to all of it.
+fn told(explained: Explained, viewer: &Viewer<'_>) -> Result<Finding, Failure> {
+    let Explained { rejection, reserved } = explained;
+    let check = check(&rejection);
+    let lies_under_volumes =
+        matches!(rejection.root(), Rejection::Insufficient { volumes, .. } if !volumes.is_empty());
+    let failure = Failure::Refused(Box::new(Refused::new(rejection, viewer)));
+    let Some(check) = check else { return Err(failure) };
+    let reserved = reserved.iter().filter(|resource| viewer.sees(resource));
+    let reserved = reserved.map(ToString::to_string).collect();
+    let mut finding = Finding { reserved, ..refused(check, &failure) };
+    if lies_under_volumes {
+        finding.hint = Some("Reserve more disk: volumes lie on the rest".to_owned());
+    }
+    Ok(finding)
+}
+
+/// Which check of an agent says this; none when it is one of the request.
+fn check(rejection: &Rejection) -> Option<Check> {
+    match rejection.root() {
+        Rejection::UnknownAgent { .. }
+        | Rejection::Regressed { .. }
+        | Rejection::Diverged { .. } => Some(Check::Agent),
+        Rejection::Overloaded { .. } => Some(Check::Orders),
+        Rejection::VolumeExists { .. } => Some(Check::Volume),
+        Rejection::Insufficient { .. } => Some(Check::Resources),
+        _ => None,
+    }
+}
+
+/// What the real call would be answered.
+fn refused(check: Check, failure: &Failure) -> Finding {
+    let Report { message, wanted, available, blocked_by, hint, .. } = failure.full_report();
+    Finding {
+        check: Some(check.into()),
+        message: Some(message),
+        wanted: wanted.unwrap_or_default(),
+        available: available.unwrap_or_default(),
+        blocked_by: blocked_by.unwrap_or_default(),
+        hint: Some(hint),
+        ..Finding::default()
+    }
+}
+
+/// A finding with its agent, and with what is not usual about that.
+fn of_agent(view: &View, viewer: &Viewer<'_>, agent: &Agent, finding: Finding) -> Finding {
+    let (state, info) = (&view.state, &agent.info);
+    let mut states = Vec::new();
+    let mut add = |text: &str| states.push(text.to_owned());
+    if !agent.presence.is_here() {
+        add(agents::presence(agent));
+    } else if !view.is_connected(&agent.id) {
+        add("DISCONNECTED");
+    }
+    if agent.status != AgentStatus::Registered {
+        add(&agent.status.to_string());
+    }
+    if !agent.activation.is_active() {
+        add(agents::activation(agent));
+    }
+    if viewer.sees_maintenance() && state.unavailability(info).is_some() {
+        add("MAINTENANCE");
+    }
+    if viewer.sees_maintenance() && state.machine_down(info).is_some() {
+        add("DOWN");
+    }
+    Finding {
+        agent_id: Some(v1_messages::agent_id(&agent.id)),
+        hostname: Some(info.hostname.clone()),
+        agent_state: states,
+        ..finding
+    }
+}

@@ -1,0 +1,178 @@
+//! Why a framework gets no offers: what the leader's allocator found, in words, without what the
+//! reader may not see. Next: `../legacy.rs`.
+
+use std::time::Duration;
+
+use proto::mesos::v1;
+use proto::mesos::v1::master::response::explain::{Check, Finding as Told};
+use resources::collection::Resources;
+use resources::id::{AgentId, FrameworkId};
+use resources::quantity::Quantities;
+use resources::role::Role;
+
+use super::of_agent;
+use crate::allocator::obstacle::{Bound, Finding, Measure, Obstacle, Taker};
+use crate::api::App;
+use crate::api::request::Incoming;
+use crate::api::request::error::{Failure, sentence};
+use crate::api::write::execute;
+use crate::auth::Viewer;
+use crate::leader::{Refusal, View};
+use crate::state::{Agent, State};
+
+/// What a framework would be offered of each agent in its roles, or in one, and why it is nothing.
+pub(super) async fn explain(
+    app: &App,
+    incoming: &Incoming,
+    view: &View,
+    (id, role): (&v1::FrameworkId, Option<&str>),
+    agents: &[&Agent],
+) -> Result<Vec<Told>, Failure> {
+    let (state, viewer) = (&view.state, app.viewer(incoming));
+    let framework = FrameworkId::parse(id.value.as_str()).ok().and_then(|id| state.framework(&id));
+    let framework = framework.filter(|framework| viewer.sees_framework(&framework.info));
+    let Some(framework) = framework else {
+        return Err(Failure::bad_request("No framework found with specified ID"));
+    };
+    let is_asked = |own: &Role| role.is_none_or(|role| role == own.as_str());
+    if !framework.info.roles.iter().any(is_asked) {
+        let text = format!("Framework {} is not in that role", framework.id);
+        return Err(Failure::bad_request(text));
+    }
+    let agents: Vec<AgentId> = agents.iter().map(|agent| agent.id.clone()).collect();
+    let ask = || async {
+        let findings = app.handle.explain(&framework.id, &agents).await;
+        findings.map_err(Refusal::Propose)
+    };
+    let mut findings = execute::until_decided(app, incoming, ask).await?;
+    findings.retain(|finding| is_asked(&finding.role));
+    findings.sort_by(|one, other| (&one.agent_id, &one.role).cmp(&(&other.agent_id, &other.role)));
+    let teller = Teller { state, viewer };
+    let told = findings.iter().map(|finding| {
+        let told = teller.tell(finding);
+        match finding.agent_id.as_ref().and_then(|id| state.agent(id)) {
+            Some(agent) => of_agent(view, &viewer, agent, told),
+            None => told,
+        }
+    });
+    Ok(told.collect())
+}
+
+/// Puts findings into words for one reader.
+struct Teller<'a> {
+    state: &'a State,
+    viewer: Viewer<'a>,
+}
+
+impl Teller<'_> {
+    fn tell(&self, finding: &Finding) -> Told {
+        let free = self.texts(&finding.free);
+        let told = match &finding.measure {
+            Measure::Nothing => Told { available: free, ..Told::default() },
+            Measure::Refusal(left) => {
+                let left = Duration::from_secs(left.as_secs() + 1);
+                let blocked_by = vec![format!("a refusal for {left:?} more")];
+                Told { available: free, blocked_by, ..Told::default() }
+            }
+            Measure::Quota(bounds) => self.quota(&finding.role, free, bounds),
+            Measure::Resources { minimum, taken } => {
+                let wanted: Vec<String> = minimum.0.iter().map(amounts).collect();
+                let agent = finding.agent_id.as_ref().and_then(|id| self.state.agent(id));
+                let reserved = taken.iter().filter(|(taker, _)| *taker == Taker::Reservations);
+                Told {
+                    wanted: (!wanted.is_empty()).then(|| wanted.join(" or ")).into_iter().collect(),
+                    available: free,
+                    reserved: reserved.flat_map(|(_, part)| self.texts(part)).collect(),
+                    blocked_by: taken.iter().flat_map(|taken| self.taken(agent, taken)).collect(),
+                    ..Told::default()
+                }
+            }
+        };
+        Told {
+            role: Some(finding.role.to_string()),
+            check: finding.obstacle.map(|obstacle| check(obstacle).into()),
+            message: finding.obstacle.map(|obstacle| sentence(&obstacle.to_string())),
+            hint: finding.obstacle.map(|obstacle| obstacle.hint().to_owned()),
+            ..told
+        }
+    }
+
+    /// What is free is wanted, and available what quota leaves of it.
+    fn quota(&self, role: &Role, free: Vec<String>, bounds: &[Bound]) -> Told {
+        let top = role.ancestors().last().unwrap_or_else(|| role.clone());
+        if !self.viewer.sees_quota(top.as_str()) {
+            return Told { wanted: free, ..Told::default() };
+        }
+        let mut blocked_by = Vec::new();
+        for Bound { kind, left: _, limit, consumed, missing, open } in bounds {
+            if let Some(limit) = limit {
+                let text =
+                    format!("limit {kind}:{limit} of role {top}, which has {kind}:{consumed}");
+                blocked_by.push(text);
+            }
+            if missing.is_positive() {
+                let text =
+                    format!("guarantees that miss {kind}:{missing}, with {kind}:{open} free");
+                blocked_by.push(text);
+            }
+        }
+        let left = bounds.iter().map(|bound| format!("{}:{}", bound.kind, bound.left));
+        Told { wanted: free, available: left.collect(), blocked_by, ..Told::default() }
+    }
+
+    /// Who has what; reservations are told by themselves.
+    fn taken(&self, agent: Option<&Agent>, (taker, part): &(Taker, Resources)) -> Vec<String> {
+        let holders = match taker {
+            Taker::Tasks(id) => vec![(format!("tasks of {}", self.name(id)), part.clone())],
+            Taker::Offer(id) => vec![(format!("an offer to {}", self.name(id)), part.clone())],
+            Taker::Orders => agent.map(kept_back).unwrap_or_default(),
+            Taker::Reservations => Vec::new(),
+        };
+        let seen = holders.into_iter().map(|(who, part)| (who, self.texts(&part).join("; ")));
+        let seen = seen.filter(|(_, part)| !part.is_empty());
+        seen.map(|(who, part)| format!("{who} with {part}")).collect()
+    }
+
+    fn name(&self, framework_id: &FrameworkId) -> String {
+        let framework = self.state.framework(framework_id);
+        let is_seen = framework.is_some_and(|other| self.viewer.sees_framework(&other.info));
+        if is_seen { format!("framework {framework_id}") } else { "another framework".to_owned() }
+    }
+
+    fn texts(&self, resources: &Resources) -> Vec<String> {
+        self.viewer.visible(resources).iter().map(ToString::to_string).collect()
+    }
+}
+
+/// What keeps something of an agent from all offers. To the allocator these are all the same.
+fn kept_back(agent: &Agent) -> Vec<(String, Resources)> {
+    let mut holders = vec![
+        ("unconfirmed operations".to_owned(), agent.unconfirmed()),
+        ("the trash".to_owned(), agent.trashed().collect()),
+        ("unavailable volumes".to_owned(), agent.unavailable.iter().collect()),
+    ];
+    holders.extend(agent.claims().map(|(id, left)| (format!("purge {id}"), left.clone())));
+    holders
+}
+
+fn amounts(quantities: &Quantities) -> String {
+    let amounts: Vec<String> =
+        quantities.iter().map(|(name, amount)| format!("{name}:{amount}")).collect();
+    amounts.join(";")
+}
+
+/// The check of the answer that an obstacle belongs to.
+const fn check(obstacle: Obstacle) -> Check {
+    match obstacle {
+        Obstacle::Disconnected | Obstacle::Suppressed => Check::Framework,
+        Obstacle::Recovering => Check::Recovery,
+        Obstacle::Inactive => Check::Agent,
+        Obstacle::Unlisted => Check::Whitelist,
+        Obstacle::Gpus | Obstacle::Region | Obstacle::FlatRoles => Check::Capability,
+        Obstacle::Constraints => Check::Constraints,
+        Obstacle::Refused => Check::Refusal,
+        Obstacle::Owner => Check::Owner,
+        Obstacle::Quota => Check::Quota,
+        Obstacle::Resources | Obstacle::Offered => Check::Resources,
+    }
+}

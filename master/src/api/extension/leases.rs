@@ -1,0 +1,50 @@
+//! Times to live at the edge: that a RESERVE names one that can be kept to, and RENEW_RESERVATIONS,
+//! for whoever may reserve for the role. Must not know when one runs out. Next: `purges.rs`.
+
+use axum::response::Response;
+use proto::convert;
+use proto::mesos::v1::master::call::UnreserveResources;
+use resources::lease::{self, TTL_LABEL};
+use resources::operation::Operation;
+use resources::resource::Resource;
+
+use crate::api::App;
+use crate::api::operator::agent_commands;
+use crate::api::request::Incoming;
+use crate::api::request::error::Failure;
+use crate::api::request::options::Options;
+use crate::state::command::CommandKind;
+use crate::state::level;
+
+/// Refuses a time to live that would be taken for an ordinary label, and last for ever.
+pub(crate) fn check(app: &App, operation: &Operation) -> Result<(), Failure> {
+    match lease::is_asked_by(operation) {
+        Ok(false) => Ok(()),
+        Ok(true) => app.check_level(level::TENURE),
+        Err(invalid) => Err(Failure::bad_request(format!("Invalid RESERVE operation: {invalid}"))),
+    }
+}
+
+/// Answers the call; 200 once it is committed and applied.
+pub(crate) async fn renew(
+    app: &App,
+    incoming: &Incoming,
+    asked: UnreserveResources,
+) -> Result<Response, Failure> {
+    let options = Options::of(incoming)?;
+    let (agent_id, named) = convert::operation::from_unreserve(asked)?;
+    let resources = named.consumed();
+    let kind = CommandKind::Renew { agent_id: agent_id.clone(), resources: resources.clone() };
+    incoming.asks_for(&kind);
+    let has_ttl = |resource: &Resource| {
+        resource.is_dynamically_reserved()
+            && matches!(lease::ttl(&resource.reservations), Ok(Some(_)))
+    };
+    if resources.is_empty() || !resources.iter().all(has_ttl) {
+        let text = format!("Expecting reservations with a time to live (label {TTL_LABEL})");
+        return Err(Failure::bad_request(text));
+    }
+    let reserve = Operation::Reserve { resources, source: Vec::new() };
+    app.config.authorizer.operation(incoming.principal.as_ref(), &reserve, |_| None)?;
+    agent_commands::execute(app, incoming, options, (agent_id, kind)).await
+}

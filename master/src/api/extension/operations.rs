@@ -1,0 +1,188 @@
+//! Operations by id and as a list (contract, extensions): orders to agents, and changes of the
+//! members. Must not be needed by any Mesos client. Next: `transaction.rs`.
+
+use axum::response::Response;
+use resources::form::ResourceForm;
+use resources::id::{OperationId, Principal};
+use resources::members::MemberChange;
+use resources::resource::Resource;
+use serde::Serialize;
+
+use crate::api::App;
+use crate::api::render::unversioned;
+use crate::api::request::Incoming;
+use crate::api::request::error::Failure;
+use crate::api::request::selection::{Place, Selection};
+use crate::api::unversioned::read::json;
+use crate::auth::Action;
+use crate::leader::View;
+use crate::state::members::MemberOperation;
+use crate::state::operations::{OperationRecord, name};
+
+/// One entry of `/api/v1/operations`.
+#[derive(Serialize)]
+pub(crate) struct OperationEntry<'a> {
+    operation_id: OperationId,
+    /// Its agent, and its number there; none for a change of the members.
+    agent_id: Option<&'a str>,
+    seq: Option<u64>,
+    #[serde(rename = "type")]
+    kind: &'static str,
+    state: String,
+    message: Option<String>,
+    principal: Option<&'a str>,
+    submitted_at: f64,
+    settled_at: Option<f64>,
+    transaction_id: Option<&'a str>,
+    /// The framework that asked, and its own name for it.
+    framework_id: Option<&'a str>,
+    framework_operation_id: Option<&'a str>,
+    resources: Vec<ResourceForm>,
+}
+
+impl<'a> From<&'a OperationRecord> for OperationEntry<'a> {
+    fn from(record: &'a OperationRecord) -> Self {
+        let converted: Vec<Resource> = record.operation.converted();
+        Self {
+            operation_id: record.operation_id.clone(),
+            agent_id: Some(record.agent_id.as_str()),
+            seq: Some(record.seq.0),
+            kind: name(&record.operation),
+            state: record.state.to_string(),
+            message: record.message.clone(),
+            principal: record.principal.as_ref().map(Principal::as_str),
+            submitted_at: unversioned::seconds(record.submitted_at),
+            settled_at: record.settled_at.map(unversioned::seconds),
+            transaction_id: record.transaction_id.as_ref().map(|id| id.as_str()),
+            framework_id: record.framework_id.as_ref().map(|id| id.as_str()),
+            framework_operation_id: record.own_id.as_ref().map(OperationId::as_str),
+            resources: converted.iter().map(unversioned::form).collect(),
+        }
+    }
+}
+
+impl<'a> From<&'a MemberOperation> for OperationEntry<'a> {
+    fn from(operation: &'a MemberOperation) -> Self {
+        Self {
+            operation_id: operation.id.into(),
+            agent_id: None,
+            seq: None,
+            kind: match operation.change {
+                MemberChange::Add { .. } => "ADD_SERVER",
+                MemberChange::Promote { .. } => "PROMOTE_SERVER",
+                MemberChange::Remove { .. } => "REMOVE_SERVER",
+                MemberChange::Replace { .. } => "REPLACE_SERVER",
+                MemberChange::TransferLeader { .. } => "TRANSFER_LEADER",
+            },
+            state: operation.state().to_string(),
+            message: Some(operation.to_string()),
+            principal: operation.principal.as_ref().map(Principal::as_str),
+            submitted_at: unversioned::seconds(operation.submitted_at),
+            settled_at: operation.end.as_ref().map(|(at, _)| unversioned::seconds(*at)),
+            transaction_id: None,
+            framework_id: None,
+            framework_operation_id: None,
+            resources: Vec::new(),
+        }
+    }
+}
+
+/// An operation of either kind, before the work of showing it.
+#[derive(Clone, Copy)]
+enum Listed<'a> {
+    Order(&'a OperationRecord),
+    Change(&'a MemberOperation),
+}
+
+impl<'a> Listed<'a> {
+    /// By entry of the log, then by number: texts of one length have the order of their numbers.
+    fn place(self) -> Place {
+        let (index, within, last) = match self {
+            Self::Order(record) => (record.index, place(&record.operation_id), record.seq.0),
+            Self::Change(operation) => (operation.index, Vec::new(), operation.id.0),
+        };
+        let numbers = [index.0].into_iter().chain(within);
+        let numbers: Vec<String> = numbers.map(|number| format!("{number:020}")).collect();
+        [numbers.join("."), format!("{last:020}")]
+    }
+
+    fn entry(self) -> OperationEntry<'a> {
+        match self {
+            Self::Order(record) => record.into(),
+            Self::Change(operation) => operation.into(),
+        }
+    }
+}
+
+/// Changes of the members, for whoever may make them.
+fn changes<'a>(
+    app: &App,
+    view: &'a View,
+    incoming: &Incoming,
+) -> impl Iterator<Item = &'a MemberOperation> {
+    let may = app.config.authorizer.may(incoming.principal.as_ref(), Action::ManageServers, None);
+    view.state.member_operations().filter(move |_| may)
+}
+
+/// What operations can be selected by.
+const OPERATION_FIELDS: &[&str] =
+    &["agent_id", "state", "type", "principal", "framework_id", "transaction_id", "operation_id"];
+
+/// Operations that are pending or ended lately, in the order of their acceptance, as far as they
+/// are asked for.
+pub(crate) fn list(app: &App, view: &View, incoming: &Incoming) -> Result<Response, Failure> {
+    let (mut selection, viewer) =
+        (Selection::of(incoming, OPERATION_FIELDS)?, app.viewer(incoming));
+    let (agent_id, state) = (selection.take("agent_id"), selection.take("state"));
+    let is = |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|it| it == text);
+    let records = view
+        .state
+        .operations()
+        .filter(|record| is(&agent_id, record.agent_id.as_str()))
+        .filter(|record| is(&state, &record.state.to_string()))
+        .filter(|record| viewer.sees_operation(&record.operation));
+    let changes = changes(app, view, incoming)
+        .filter(|change| is(&agent_id, "") && is(&state, &change.state().to_string()));
+    let listed = records.map(Listed::Order).chain(changes.map(Listed::Change));
+    let mut listed: Vec<_> = listed.map(|one| (one.place(), one)).collect();
+    listed.sort_by(|(one, _), (other, _)| one.cmp(other));
+    selection.answer(incoming, listed.into_iter().map(|(place, one)| (place, one.entry())))
+}
+
+/// Where an operation stands in its entry of the log: the numbers of its id, `<term>-<n>` or
+/// `<term>-<n>.<m>`. Its text would put 1-10 before 1-9, and the orders of several agents are
+/// not numbered together.
+fn place(id: &OperationId) -> Vec<u64> {
+    id.as_str().split(['-', '.']).map_while(|number| number.parse().ok()).collect()
+}
+
+/// One that the reader may not see looks like one that is not there.
+pub(crate) fn one(
+    app: &App,
+    view: &View,
+    incoming: &Incoming,
+    id: &str,
+) -> Result<Response, Failure> {
+    let viewer = app.viewer(incoming);
+    let record = OperationId::parse(id).ok().and_then(|id| view.state.operation(&id));
+    let record = record.filter(|record| viewer.sees_operation(&record.operation));
+    let change = || changes(app, view, incoming).find(|change| change.id.to_string() == id);
+    match record.map(Listed::Order).or_else(|| change().map(Listed::Change)) {
+        Some(found) => json(incoming, &found.entry()),
+        None => Err(Failure::NotFound(format!("No operation found with ID '{id}'"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operations_stand_in_the_order_of_their_numbers() {
+        let ascending = ["other", "1-2", "1-9", "1-10", "1-10.1", "1-10.2", "1-10.10", "2-1"];
+        let mut ids = ascending.map(|id| OperationId::parse(id).unwrap());
+        ids.sort();
+        ids.sort_by_key(place);
+        assert_eq!(ids.each_ref().map(OperationId::as_str), ascending);
+    }
+}

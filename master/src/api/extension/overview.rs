@@ -1,0 +1,131 @@
+//! The cluster at a glance (contract, extensions): `GET /api/v1/overview` says who leads, how far
+//! each master is, how the agents are, what is reserved for whom, and what happened last. For those
+//! who look again and again over a slow line: the answer does not grow with the cluster.
+//! Next: `inventory.rs`.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use axum::response::Response;
+use resources::role::Role;
+use resources::value::Scalar;
+use serde::Serialize;
+
+use super::servers;
+use crate::api::App;
+use crate::api::operator::events;
+use crate::api::operator::events::Brief;
+use crate::api::render::read_context::Picture;
+use crate::api::request::Incoming;
+use crate::api::request::error::Failure;
+use crate::api::unversioned::read;
+use crate::state::Agent;
+use crate::state::presence::Presence;
+
+/// Most roles that are named.
+const ROLES_MAX: usize = 20;
+/// Most events that are told.
+const EVENTS_MAX: usize = 20;
+/// The resources that decide whose reservations are the largest, the first one first.
+const WEIGHTY: [&str; 3] = ["disk", "mem", "cpus"];
+
+/// The body of `/api/v1/overview`.
+#[derive(Serialize)]
+struct Glance {
+    term: u64,
+    applied: u64,
+    members: Vec<servers::Entry>,
+    agents: Agents,
+    /// Operations that ended under this leader since its process began: two looks give a rate.
+    operations_ended: u64,
+    /// Orders that their agents have not confirmed.
+    orders_pending: usize,
+    /// Those with the largest reservations.
+    roles: Vec<Reserved>,
+    /// How many roles have some.
+    roles_all: usize,
+    /// Oldest first.
+    events: Vec<Brief>,
+}
+
+/// Agents on record. Each counts once.
+#[derive(Default, Serialize)]
+struct Agents {
+    active: usize,
+    /// There, and not to be used: also those that are drained.
+    deactivated: usize,
+    away: usize,
+    /// Not waited for any longer.
+    unreachable: usize,
+}
+
+/// What is reserved for one role, on all agents.
+#[derive(Serialize)]
+struct Reserved {
+    role: String,
+    reserved: BTreeMap<String, f64>,
+}
+
+/// Sums of what is reserved, by role and name.
+type Sums<'a> = BTreeMap<&'a Role, BTreeMap<&'a str, Scalar>>;
+
+/// Answers it.
+pub(crate) fn read(
+    app: &App,
+    picture: &Picture<'_>,
+    incoming: &Incoming,
+) -> Result<Response, Failure> {
+    let (view, viewer) = (picture.view, picture.viewer);
+    let (mut agents, mut orders_pending) = (Agents::default(), 0);
+    let mut sums = Sums::new();
+    for agent in view.state.agents() {
+        agents.count(agent, view.is_connected(&agent.id));
+        orders_pending += agent.pending.len();
+        for resource in agent.total.iter().filter(|resource| viewer.sees(resource)) {
+            let reserved = resource.reservation_role().zip(resource.value.as_scalar());
+            if let Some((role, amount)) = reserved {
+                let sum = sums.entry(role).or_default().entry(&resource.name).or_default();
+                *sum = sum.saturating_add(amount);
+            }
+        }
+    }
+    let ended = app.handle.counts().operations;
+    let ended = ended.values().map(|counts| counts.finished + counts.failed + counts.gone);
+    let glance = Glance {
+        term: view.term.0,
+        applied: view.applied.0,
+        members: servers::entries(app),
+        agents,
+        operations_ended: ended.sum(),
+        orders_pending,
+        roles_all: sums.len(),
+        roles: largest(sums),
+        events: events::last(app, &viewer, EVENTS_MAX),
+    };
+    read::json(incoming, &glance)
+}
+
+impl Agents {
+    fn count(&mut self, agent: &Agent, is_connected: bool) {
+        let counter = match agent.presence {
+            Presence::Unreachable { .. } | Presence::Unregistered { .. } => &mut self.unreachable,
+            Presence::Here | Presence::Away(_) if !is_connected => &mut self.away,
+            Presence::Here | Presence::Away(_) if agent.activation.is_active() => &mut self.active,
+            Presence::Here | Presence::Away(_) => &mut self.deactivated,
+        };
+        *counter += 1;
+    }
+}
+
+fn largest(sums: Sums<'_>) -> Vec<Reserved> {
+    let weight = |sums: &BTreeMap<&str, Scalar>| {
+        WEIGHTY.map(|name| sums.get(name).copied().unwrap_or_default())
+    };
+    let mut roles: Vec<_> = sums.into_iter().collect();
+    roles.sort_by_key(|(_, sums)| Reverse(weight(sums)));
+    let reserved = roles.into_iter().take(ROLES_MAX).map(|(role, sums)| {
+        let reserved = sums.into_iter().map(|(name, sum)| (name.to_owned(), sum.to_f64()));
+        Reserved { role: role.to_string(), reserved: reserved.collect() }
+    });
+    reserved.collect()
+}

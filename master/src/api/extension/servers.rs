@@ -1,0 +1,271 @@
+//! The masters themselves (contract, extensions): `GET /api/v1/servers` lists the members, and
+//! `POST /api/v1/servers/{add,promote,remove,replace,transfer-leader}` changes them, one change
+//! at a time, each as an operation; the answer comes when it has ended, and lists the members after
+//! it. Every call may be repeated. Must not judge a change: that is `raft`'s. Next: `server.rs`.
+
+use std::time::Duration;
+
+use axum::response::Response;
+use edge::media::Media;
+use raft::{Member, MemberChange, MembershipError, Role};
+use resources::id::MasterId;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::api::App;
+use crate::api::operator::agent_commands;
+use crate::api::request::error::{Failure, OPERATION_ID};
+use crate::api::request::options::{Earnest, Options};
+use crate::api::request::route::MemberCall;
+use crate::api::request::{Incoming, negotiate};
+use crate::api::unversioned::read;
+use crate::api::write::{audit_buffer, dry_run, execute};
+use crate::auth::Action;
+use crate::config::Address;
+use crate::leader::{Granted, Leadership};
+use crate::state::command::CommandKind;
+use crate::state::level;
+
+/// How long a caller is kept waiting; the change goes on without it. A replacement may take 20
+/// seconds to catch up.
+const WAIT_MAX: Duration = Duration::from_secs(25);
+
+/// One entry of `/api/v1/servers`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Entry {
+    id: u64,
+    role: &'static str,
+    leader: bool,
+    peer: String,
+    /// Its public address, once it was met.
+    advertise: Option<String>,
+    /// Whether it answered within the longest election timeout; known to the leader alone.
+    answering: Option<bool>,
+    /// The last entry known to be on its disk, and how many it lacks.
+    matched: Option<u64>,
+    lag: Option<u64>,
+    /// From the master that answers to this one, if it has called it lately.
+    round_trip_seconds: Option<f64>,
+}
+
+impl Entry {
+    fn of(member: Member, leader: Option<MasterId>) -> Self {
+        Self {
+            id: member.id.0,
+            role: match member.role {
+                Role::Voter => "voter",
+                Role::Learner => "learner",
+            },
+            leader: leader == Some(member.id),
+            peer: member.address,
+            advertise: member.advertise,
+            answering: member.is_answering,
+            matched: member.matched.map(|index| index.0),
+            lag: member.lag,
+            round_trip_seconds: member.round_trip.map(|trip| trip.as_secs_f64()),
+        }
+    }
+}
+
+/// The members as the leader sees them.
+pub(crate) fn list(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
+    read::json(incoming, &entries(app))
+}
+
+pub(crate) fn entries(app: &App) -> Vec<Entry> {
+    let leader = match app.handle.leadership() {
+        Leadership::Leading { .. } => Some(app.config.id),
+        Leadership::Following { master_id, .. } => Some(master_id),
+        Leadership::Unknown => None,
+    };
+    let members = app.handle.members().into_iter();
+    members.map(|member| Entry::of(member, leader)).collect()
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct One {
+    id: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Newcomer {
+    id: u64,
+    peer: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Exchange {
+    old: u64,
+    new: u64,
+    peer: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Successor {
+    #[serde(default)]
+    to: Option<u64>,
+}
+
+/// Carries one change out, or says what would come of it.
+pub(crate) async fn change(
+    app: &App,
+    incoming: &mut Incoming,
+    call: MemberCall,
+) -> Result<Response, Failure> {
+    match negotiate::of_request(incoming.headers())? {
+        Media::Json => {}
+        Media::Protobuf => return Err(Failure::UnsupportedMediaType),
+    }
+    let options = Options::of_cluster(incoming)?;
+    let earnest = options.earnest;
+    let change = decode(call, &incoming.bytes().await?)?;
+    incoming.asks_for(&CommandKind::ChangeMembers(change.clone()));
+    if !app.config.authorizer.may(incoming.principal.as_ref(), Action::ManageServers, None) {
+        return Err(Failure::Forbidden("the members are not yours to change".to_owned()));
+    }
+    let outcome = match earnest {
+        Earnest::DryRun => app.handle.try_members(&change).await,
+        Earnest::Real if app.handle.level() >= level::MEMBERS => {
+            return track(app, incoming, options, change).await;
+        }
+        // The level waits for every member, also for a lost one that is to be removed.
+        Earnest::Real => {
+            audit_buffer::announce(app, incoming, &change.to_string()).await;
+            app.handle.change_members(&change).await
+        }
+    };
+    let refusal = match outcome {
+        Ok(()) => None,
+        Err(MembershipError::NotLeader { .. }) => return Err(app.not_here(incoming)),
+        Err(MembershipError::NoQuorum | MembershipError::Stopped) => return Err(Failure::NoLeader),
+        Err(error) => Some(Failure::Members(error)),
+    };
+    match earnest {
+        Earnest::DryRun => dry_run::verdict(incoming, refusal.as_ref()),
+        Earnest::Real => refusal.map_or_else(|| list(app, incoming), Err),
+    }
+}
+
+/// Puts a change on record, and answers when it has ended.
+async fn track(
+    app: &App,
+    incoming: &Incoming,
+    options: Options,
+    change: MemberChange,
+) -> Result<Response, Failure> {
+    let leaves = change.leaver() == Some(app.config.id);
+    let kind = CommandKind::ChangeMembers(change);
+    let Granted::Change(id) = agent_commands::cluster(app, incoming, options, kind).await? else {
+        unreachable!("a change of the members is granted as one")
+    };
+    let mut leadership = app.handle.leadership_changes();
+    let follows = |now: &Leadership| matches!(now, Leadership::Following { .. });
+    let has_handed_over = async { leadership.wait_for(follows).await.is_ok() };
+    let outcome = tokio::select! {
+        outcome = app.handle.member_outcome(id) => outcome,
+        // A master that leaves never hears of the end. The next one takes the call for a repeat.
+        true = has_handed_over, if leaves => return Err(app.not_here(incoming)),
+        () = tokio::time::sleep(WAIT_MAX) => None,
+    };
+    let outcome = outcome.ok_or_else(|| Failure::OutcomeUnknown { operation_id: Some(id.into()) });
+    outcome?.map_err(Failure::Members)?;
+    let mut response = list(app, incoming)?;
+    execute::put(response.headers_mut(), OPERATION_ID, &id.to_string());
+    Ok(response)
+}
+
+fn decode(call: MemberCall, body: &[u8]) -> Result<MemberChange, Failure> {
+    Ok(match call {
+        MemberCall::Add => {
+            let Newcomer { id, peer } = parse(body, r#"{"id":4,"peer":"host:port"}"#)?;
+            MemberChange::Add { id: member(id)?, peer: address(&peer)? }
+        }
+        MemberCall::Promote => MemberChange::Promote { id: one(body)? },
+        MemberCall::Remove => MemberChange::Remove { id: one(body)? },
+        MemberCall::Replace => {
+            let form = r#"{"old":1,"new":4,"peer":"host:port"}"#;
+            let Exchange { old, new, peer } = parse(body, form)?;
+            MemberChange::Replace { old: member(old)?, new: member(new)?, peer: address(&peer)? }
+        }
+        MemberCall::TransferLeader => {
+            let Successor { to } = parse(body, r#"{} or {"to":2}"#)?;
+            MemberChange::TransferLeader { to: to.map(member).transpose()? }
+        }
+    })
+}
+
+fn one(body: &[u8]) -> Result<MasterId, Failure> {
+    let One { id } = parse(body, r#"{"id":4}"#)?;
+    member(id)
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8], form: &str) -> Result<T, Failure> {
+    serde_json::from_slice(body)
+        .map_err(|error| Failure::bad_request(format!("Expecting {form}: {error}")))
+}
+
+fn member(id: u64) -> Result<MasterId, Failure> {
+    match id {
+        0 => Err(Failure::bad_request("The number of a master is a whole number from 1")),
+        id => Ok(MasterId(id)),
+    }
+}
+
+fn address(text: &str) -> Result<String, Failure> {
+    let wrong = |why: &dyn std::fmt::Display| {
+        Failure::bad_request(format!("Expecting 'peer' to be host:port, found '{text}': {why}"))
+    };
+    let address: Address = text.parse().map_err(|error| wrong(&error))?;
+    if address.is_wildcard() {
+        return Err(wrong(&"the masters must be able to reach it"));
+    }
+    Ok(address.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check_refused(call: MemberCall, body: &str, expected: &str) {
+        let failure = decode(call, body.as_bytes()).expect_err(body);
+        assert_eq!(failure.status().as_u16(), 400, "{body}");
+        let message = failure.full_report().message;
+        assert!(message.contains(expected), "{body}: {message}");
+    }
+
+    #[test]
+    fn bodies() {
+        let decoded = |call, body: &str| decode(call, body.as_bytes()).unwrap();
+        let (id, peer) = (MasterId(4), "127.0.0.1:6053".to_owned());
+        assert_eq!(
+            decoded(MemberCall::Add, r#"{"id":4,"peer":"127.0.0.1:6053"}"#),
+            MemberChange::Add { id, peer: peer.clone() }
+        );
+        assert_eq!(decoded(MemberCall::Promote, r#"{"id":4}"#), MemberChange::Promote { id });
+        assert_eq!(decoded(MemberCall::Remove, r#"{"id":4}"#), MemberChange::Remove { id });
+        assert_eq!(
+            decoded(MemberCall::Replace, r#"{"old":1,"new":4,"peer":"127.0.0.1:6053"}"#),
+            MemberChange::Replace { old: MasterId(1), new: id, peer }
+        );
+        for (body, to) in [("{}", None), (r#"{"to":4}"#, Some(id))] {
+            let expected = MemberChange::TransferLeader { to };
+            assert_eq!(decoded(MemberCall::TransferLeader, body), expected);
+        }
+    }
+
+    #[test]
+    fn bodies_that_are_none() {
+        check_refused(MemberCall::Add, "", r#"Expecting {"id":4,"peer":"host:port"}"#);
+        check_refused(MemberCall::Add, r#"{"id":4}"#, "missing field `peer`");
+        check_refused(MemberCall::Add, r#"{"id":0,"peer":"a:1"}"#, "from 1");
+        check_refused(MemberCall::Add, r#"{"id":-1,"peer":"a:1"}"#, "invalid value");
+        check_refused(MemberCall::Add, r#"{"id":4,"peer":"a"}"#, "host:port");
+        check_refused(MemberCall::Add, r#"{"id":4,"peer":"0.0.0.0:1"}"#, "reach it");
+        check_refused(MemberCall::Remove, r#"{"id":4,"force":true}"#, "unknown field `force`");
+        check_refused(MemberCall::TransferLeader, "7", "Expecting {}");
+    }
+}

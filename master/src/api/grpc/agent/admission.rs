@@ -1,0 +1,85 @@
+//! Decides whether an authenticated session may register an agent, and records refusals.
+
+use std::sync::Arc;
+
+use http::StatusCode;
+use resources::id::Principal;
+use resources::message::Registration;
+use tonic::Status;
+
+use crate::api::Refusals;
+use crate::auth::{Authenticator, Authorizer};
+use crate::config::Config;
+use crate::leader::Handle;
+use crate::state::command::SourceAddr;
+
+/// The checks that an agent passes before the leader hears of it.
+pub(super) struct Admission {
+    handle: Handle,
+    authenticator: Authenticator,
+    authorizer: Authorizer,
+    wants_certificates: bool,
+    refusals: Arc<Refusals>,
+}
+
+impl Admission {
+    pub(super) fn new(handle: Handle, config: &Config, refusals: Arc<Refusals>) -> Self {
+        Self {
+            handle,
+            authenticator: config.authenticator.clone(),
+            authorizer: config.authorizer.clone(),
+            wants_certificates: config.identities.certifies_agents,
+            refusals,
+        }
+    }
+
+    /// The principal of a new session.
+    pub(super) async fn authenticate(
+        &self,
+        source: &SourceAddr,
+        has_certificate: bool,
+        header: Option<&str>,
+    ) -> Result<Option<Principal>, Status> {
+        if self.wants_certificates && !has_certificate {
+            let reason = "an agent must show a certificate (--tls-cert)";
+            return Err(self.deny(source, None, reason));
+        }
+        self.authenticator.agent(header).await.map_err(|_| {
+            let status = super::unauthenticated();
+            self.refusals.note_agent(source, None, StatusCode::UNAUTHORIZED, status.message());
+            status
+        })
+    }
+
+    /// Checks the ACLs, and that the agent does not belong to another principal.
+    pub(super) fn authorize(
+        &self,
+        source: &SourceAddr,
+        principal: Option<&Principal>,
+        registration: &Registration,
+    ) -> Result<(), Status> {
+        if let Err(forbidden) = self.authorizer.registration(principal, registration) {
+            return Err(self.deny(source, principal, &forbidden.to_string()));
+        }
+        // With authentication switched off no agent could prove its principal.
+        if !self.authenticator.has_credentials() {
+            return Ok(());
+        }
+        match self.handle.bound_principal(&registration.checkpoint_id) {
+            Some((agent_id, bound)) if Some(&bound) != principal => {
+                let reason = format!(
+                    "agent {agent_id} belongs to another principal; to move it, run: holdfast \
+                     agent set-principal {agent_id} {}",
+                    principal.map_or("--none", Principal::as_str)
+                );
+                Err(self.deny(source, principal, &reason))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn deny(&self, source: &SourceAddr, principal: Option<&Principal>, reason: &str) -> Status {
+        self.refusals.note_agent(source, principal, StatusCode::FORBIDDEN, reason);
+        Status::permission_denied(reason)
+    }
+}

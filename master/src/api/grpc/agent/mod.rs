@@ -1,0 +1,212 @@
+//! The agents' gRPC edge: authentication, and messages between a stream and its session. Must
+//! not decide anything about what is said. Next: `grpc/frames.rs`, `grpc/queue.rs`.
+
+mod admission;
+mod frames;
+mod queue;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures::Stream;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Request, Response};
+use hyper::body::{Body as _, Incoming};
+use proto::holdfast::agent::AgentEnvelope;
+use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
+use resources::id::Principal;
+use resources::message::AgentMessage;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::server::NamedService;
+use tonic::{Extensions, Status};
+
+use self::admission::Admission;
+use self::frames::{Inbound, Outbound};
+use self::queue::{Place, Queue};
+use crate::api::{Certified, Refusals};
+use crate::config::Config;
+use crate::leader::{Handle, Leadership};
+use crate::state::command::SourceAddr;
+
+/// The one method of the service.
+const SESSION: &str = "/holdfast.agent.AgentService/Session";
+/// How long an agent waits for a leader to be known, well below its own patience.
+const ELECTION_TIME_MAX: Duration = Duration::from_millis(250);
+/// Metadata that names the leader to who asked another master.
+pub(crate) const LEADER: &str = "holdfast-leader";
+
+/// Metadata that tells an agent how many milliseconds to wait when it has lost this session.
+const RETURN_AFTER: &str = "holdfast-return-after-ms";
+
+/// `holdfast.agent.AgentService`, on which agents open their sessions.
+pub(crate) struct Agents {
+    handle: Handle,
+    admission: Arc<Admission>,
+    queue: Arc<Queue>,
+}
+
+impl NamedService for Agents {
+    const NAME: &'static str = SERVICE_NAME;
+}
+
+impl Agents {
+    pub(crate) fn new(handle: Handle, config: &Config, refusals: Arc<Refusals>) -> Self {
+        Self {
+            admission: Arc::new(Admission::new(handle.clone(), config, refusals)),
+            handle,
+            queue: Queue::new(config.agent_ping_timeout),
+        }
+    }
+
+    /// Answers a call of the service.
+    pub(crate) async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+        match request.uri().path() {
+            SESSION => self.session(request).await.unwrap_or_else(Status::into_http),
+            _ => Status::unimplemented("").into_http(),
+        }
+    }
+
+    async fn session(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
+        let (head, body) = request.into_parts();
+        let source = source(&head.extensions);
+        let has_certificate = head.extensions.get::<Certified>().is_some();
+        let header = authorization(&MetadataMap::from_headers(head.headers))?;
+        let principal =
+            self.admission.authenticate(&source, has_certificate, header.as_deref()).await?;
+        self.leads().await?;
+        let (forbid, forbidden) = oneshot::channel();
+        let place = self.queue.join();
+        let wait_ms = place.wait_ms();
+        let reader = Box::pin(Reader {
+            body,
+            inbound: Inbound::default(),
+            principal: principal.clone(),
+            source: source.clone(),
+            admission: Arc::clone(&self.admission),
+            forbid: Some(forbid),
+            _place: place,
+        });
+        let messages = self
+            .handle
+            .open_session(principal, source, reader)
+            .await
+            .ok_or_else(|| Status::unavailable("this master is stopping"))?;
+        let mut response = Response::new(Body::new(Outbound::new(messages, forbidden)));
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        let mut wait_ms = HeaderValue::from(wait_ms);
+        // No other answer has the same: HTTP/2 is not to keep it in its table.
+        wait_ms.set_sensitive(true);
+        response.headers_mut().insert(RETURN_AFTER, wait_ms);
+        Ok(response)
+    }
+
+    /// While nobody leads, agents wait here for the end of the election instead of asking again
+    /// and again: there are many of them, and the election needs the processors too.
+    async fn leads(&self) -> Result<(), Status> {
+        let mut changes = self.handle.leadership_changes();
+        let known = changes.wait_for(|leadership| *leadership != Leadership::Unknown);
+        // Nobody by then, or the master stops: either is said below.
+        drop(timeout(ELECTION_TIME_MAX, known).await);
+        match self.handle.leadership() {
+            Leadership::Leading { .. } => Ok(()),
+            Leadership::Unknown => Err(Status::unavailable("no leader elected")),
+            Leadership::Following { master_id, advertise, .. } => {
+                let mut status =
+                    Status::unavailable(format!("master {master_id} leads at {advertise}"));
+                if let Ok(leader) = MetadataValue::try_from(advertise.as_str()) {
+                    status.metadata_mut().insert(LEADER, leader);
+                }
+                Err(status)
+            }
+        }
+    }
+}
+
+/// The agent's half of a stream.
+struct Reader {
+    body: Incoming,
+    inbound: Inbound,
+    principal: Option<Principal>,
+    source: SourceAddr,
+    admission: Arc<Admission>,
+    /// Where the reason goes when a message is forbidden or cannot be decoded.
+    forbid: Option<oneshot::Sender<Status>>,
+    _place: Place,
+}
+
+/// What the agent says, until it ends the stream, says what has no meaning, or is forbidden.
+impl Stream for Reader {
+    type Item = Box<AgentMessage>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(bytes) = ready!(self.poll_bytes(context)) else { return Poll::Ready(None) };
+        let status = match bytes.and_then(proto::codec::decode).map(understood) {
+            Ok(message) => match message.as_ref().map(|message| self.admits(message)) {
+                Some(Err(status)) => status,
+                Some(Ok(())) | None => return Poll::Ready(message),
+            },
+            Err(status) => {
+                tracing::warn!(error = status.message(), "cannot decode an agent's message");
+                status
+            }
+        };
+        // The receiver is gone only when the stream is.
+        drop(self.forbid.take().map(|forbid| forbid.send(status)));
+        Poll::Ready(None)
+    }
+}
+
+impl Reader {
+    /// The bytes of the next message; none when the stream has ended.
+    fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        loop {
+            if let Some(popped) = self.inbound.pop().transpose() {
+                return Poll::Ready(Some(popped.map_err(Status::from)));
+            }
+            let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+            match frame.and_then(|frame| frame.map_err(broke).ok()?.into_data().ok()) {
+                Some(data) => self.inbound.push(&data),
+                None => return Poll::Ready(None),
+            }
+        }
+    }
+
+    /// Only a registration needs a permission; what follows is about the same agent.
+    fn admits(&self, message: &AgentMessage) -> Result<(), Status> {
+        let AgentMessage::Register(registration) = message else { return Ok(()) };
+        self.admission.authorize(&self.source, self.principal.as_ref(), registration)
+    }
+}
+
+/// What a message means. Skipping one would hide a gap: without a meaning the stream ends, and
+/// the agent starts over.
+fn understood(envelope: AgentEnvelope) -> Option<Box<AgentMessage>> {
+    let message = AgentMessage::try_from(envelope).map(Box::new);
+    message.map_err(|error| tracing::warn!(%error, "an agent sent what has no meaning")).ok()
+}
+
+fn broke(error: impl std::error::Error) {
+    tracing::debug!(%error, "an agent's stream broke");
+}
+
+/// The credential that a call presents, if any.
+pub(crate) fn authorization(metadata: &MetadataMap) -> Result<Option<String>, Status> {
+    let header = metadata.get("authorization").map(|value| value.to_str().map(str::to_owned));
+    header.transpose().map_err(|_| unauthenticated())
+}
+
+/// What is said to whoever did not prove who they are.
+pub(crate) fn unauthenticated() -> Status {
+    Status::unauthenticated("missing or wrong credential")
+}
+
+/// Who calls: the HTTP edge says so in a request's extensions.
+pub(crate) fn source(extensions: &Extensions) -> SourceAddr {
+    extensions.get::<SourceAddr>().cloned().unwrap_or_else(|| SourceAddr("unknown".into()))
+}

@@ -1,0 +1,4 @@
+//! Grpc.
+
+pub mod agent;
+pub(super) mod operator;

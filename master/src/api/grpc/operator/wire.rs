@@ -1,0 +1,129 @@
+//! Messages of an operator's stream as what the HTTP edge works on, and back. Form only: it is
+//! refused in the words of the HTTP calls. Next: `../execute.rs`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::response::Response;
+use http::StatusCode;
+use http_body_util::BodyExt as _;
+use proto::convert;
+use proto::holdfast::operator::answer::Outcome as Answered;
+use proto::holdfast::operator::{Accepted, Call, Operation, Refused, TransactionAccepted};
+use proto::mesos::v1::offer;
+use resources::id::AgentId;
+
+use crate::api::extension::transaction;
+use crate::api::request::error::Failure;
+use crate::api::request::options::{Earnest, Options, Wait};
+use crate::api::write::admission::Asked;
+use crate::leader;
+
+/// What goes with a call, but for the versions that it was made on.
+pub(super) fn options(call: &Call) -> Result<Options, Failure> {
+    let wait = call.wait_checkpointed_ms.map(Duration::from_millis);
+    let earnest = if call.dry_run { Earnest::DryRun } else { Earnest::Real };
+    Ok(Options {
+        wait: wait.map_or(Wait::Committed, Wait::checkpointed),
+        earnest,
+        key: call.idempotency_key.as_deref().map(Options::key).transpose()?,
+        if_version: None,
+    })
+}
+
+/// One operation with its agent.
+pub(super) fn asked(operation: Operation) -> Result<Asked, Failure> {
+    let agent_id = agent_id(operation.agent_id)?;
+    let wire = proto::json::decode_binary::<offer::Operation>(&operation.operation)
+        .map_err(|error| Failure::of_binary("Malformed operation", error))?;
+    Ok((agent_id, convert::operation::from_wire(wire)?))
+}
+
+/// The operations of a transaction.
+pub(super) fn members(operations: Vec<Operation>) -> Result<Vec<Asked>, Failure> {
+    transaction::check_count(operations.len())?;
+    let members = operations.into_iter().enumerate().map(|(position, operation)| {
+        asked(operation).map_err(|failure| Failure::Member { position, failure: Box::new(failure) })
+    });
+    members.collect()
+}
+
+/// The versions that a transaction was made on.
+pub(super) fn versions(call: &Call) -> Result<BTreeMap<AgentId, u64>, Failure> {
+    let versions = call.if_versions.iter();
+    versions.map(|(id, version)| Ok((agent_id(id.clone())?, *version))).collect()
+}
+
+/// The version that an operation on this agent was made on.
+pub(super) fn only_version(call: &Call, agent_id: &AgentId) -> Result<Option<u64>, Failure> {
+    match versions(call)? {
+        mut versions if versions.len() <= 1 => {
+            let version = versions.remove(agent_id);
+            match versions.is_empty() {
+                true => Ok(version),
+                false => Err(Failure::bad_request(
+                    "Expecting 'if_versions' to be of the agent of the operation",
+                )),
+            }
+        }
+        _ => Err(Failure::bad_request("Expecting 'if_versions' to be of one agent")),
+    }
+}
+
+fn agent_id(id: String) -> Result<AgentId, Failure> {
+    AgentId::parse(id).map_err(|_| Failure::bad_request("No agent found with specified ID"))
+}
+
+pub(super) fn accepted(accepted: leader::Accepted) -> Accepted {
+    Accepted {
+        operation_id: accepted.operation_id.to_string(),
+        resource_version: accepted.resource_version,
+    }
+}
+
+pub(super) fn transacted(accepted: leader::TransactionAccepted) -> TransactionAccepted {
+    let versions = accepted.versions.into_iter();
+    TransactionAccepted {
+        transaction_id: accepted.transaction_id.to_string(),
+        operation_ids: accepted.operation_ids.iter().map(ToString::to_string).collect(),
+        resource_versions: versions.map(|(id, version)| (id.to_string(), version)).collect(),
+    }
+}
+
+/// The JSON of a dry run as it is.
+pub(super) async fn dry_run(response: Response) -> Result<Answered, Failure> {
+    let broken = || Failure::Internal("the answer to a dry run cannot be read".to_owned());
+    let body = response.into_body().collect().await.map_err(|_| broken())?;
+    let text = String::from_utf8(body.to_bytes().into()).map_err(|_| broken())?;
+    Ok(Answered::DryRun(text))
+}
+
+/// A refusal in the JSON form's words.
+pub(super) fn refused(failure: &Failure) -> Refused {
+    let report = failure.full_report();
+    Refused {
+        status: failure.status().as_u16().into(),
+        code: report.code.to_owned(),
+        message: report.message,
+        agent_id: report.agent_id,
+        wanted: report.wanted.unwrap_or_default(),
+        available: report.available.unwrap_or_default(),
+        blocked_by: report.blocked_by.unwrap_or_default(),
+        hint: report.hint,
+        index: report.index,
+        operation_id: failure.operation_id().map(ToString::to_string),
+        leader: failure.leader().map(str::to_owned),
+    }
+}
+
+/// The status that the HTTP call would have.
+pub(super) fn status(outcome: &Answered) -> StatusCode {
+    match outcome {
+        Answered::Accepted(_) | Answered::Transaction(_) => StatusCode::ACCEPTED,
+        Answered::DryRun(_) => StatusCode::OK,
+        Answered::Refused(refused) => u16::try_from(refused.status)
+            .ok()
+            .and_then(|status| StatusCode::from_u16(status).ok())
+            .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+    }
+}

@@ -1,0 +1,290 @@
+//! Commands of operators about a whole agent (spec §5.2, §7.10): MARK_AGENT_GONE, DRAIN_AGENT,
+//! DEACTIVATE_AGENT and REACTIVATE_AGENT. Must not know what they come to for tasks and resources.
+//! Next: `safeguard.rs`.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::Response;
+use proto::mesos::v1;
+use proto::mesos::v1::master::Call;
+use proto::mesos::v1::master::call::{Type, drain_agent};
+use resources::id::{AgentId, Principal};
+use serde::Deserialize;
+
+use crate::api::App;
+use crate::api::request::Incoming;
+use crate::api::request::error::{Failure, Refused};
+use crate::api::request::options::{Earnest, Options};
+use crate::api::write::dry_run;
+use crate::api::write::execute::until_decided;
+use crate::auth::{Action, Forbidden};
+use crate::leader::{Administration, Consistency, Granted};
+use crate::state::command::CommandKind;
+use crate::state::keys::IdempotencyKey;
+use crate::state::rejection::Rejection;
+
+/// Nanoseconds of a second.
+const SECOND: i32 = 1_000_000_000;
+
+/// What is asked of which agent, and what that takes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Asked {
+    agent_id: AgentId,
+    kind: CommandKind,
+    needs: &'static [(Action, &'static str)],
+}
+
+/// Answers a call; 200 once it is committed and applied.
+pub(crate) async fn call(app: &App, incoming: &Incoming, call: Call) -> Result<Response, Failure> {
+    let options = Options::of(incoming)?;
+    let asked = Asked::of(call)?;
+    incoming.asks_for(&asked.kind);
+    permitted(app, incoming, &asked)?;
+    execute(app, incoming, options, (asked.agent_id, asked.kind)).await
+}
+
+/// The body of `POST /api/v1/agents/{id}/principal`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PrincipalBody {
+    /// Must be present: `null` removes the binding.
+    #[serde(deserialize_with = "Option::deserialize")]
+    principal: Option<String>,
+}
+
+/// Moves an agent to another principal. That hands over all its volumes, so it takes the same
+/// permission as giving the agent up.
+pub(crate) async fn set_principal(
+    app: &App,
+    incoming: &mut Incoming,
+    id: &str,
+) -> Result<Response, Failure> {
+    let options = Options::of(incoming)?;
+    let body = incoming.bytes().await?;
+    let body: PrincipalBody = serde_json::from_slice(&body).map_err(|error| {
+        Failure::bad_request(format!("Expecting {{\"principal\": NAME or null}}: {error}"))
+    })?;
+    if body.principal.as_ref().is_some_and(String::is_empty) {
+        return Err(Failure::bad_request("Expecting a non-empty principal, or null to remove it"));
+    }
+    let agent_id = AgentId::parse(id).map_err(|_| unknown())?;
+    let principal = body.principal.map(Principal::new);
+    let kind = CommandKind::SetAgentPrincipal { agent_id: agent_id.clone(), principal };
+    let asked = Asked { agent_id, kind, needs: &[(Action::MarkAgentGone, "move")] };
+    incoming.asks_for(&asked.kind);
+    permitted(app, incoming, &asked)?;
+    execute(app, incoming, options, (asked.agent_id, asked.kind)).await
+}
+
+/// Executes a command about an agent that is permitted.
+pub(crate) async fn execute(
+    app: &App,
+    incoming: &Incoming,
+    options: Options,
+    (agent_id, kind): (AgentId, CommandKind),
+) -> Result<Response, Failure> {
+    app.check_level(kind.needs())?;
+    let if_versions = versions(&agent_id, &options);
+    if options.earnest == Earnest::DryRun {
+        let view = app.view(incoming, Consistency::Linearizable).await?;
+        return dry_run::command(app, incoming, &view.state, (&if_versions, &kind));
+    }
+    let decided = decide(app, incoming, (options.key, if_versions), kind.clone());
+    decided.await.map_err(|failure| as_mesos(&kind, failure))?;
+    // No data, so no content type.
+    Ok(Response::new(Body::empty()))
+}
+
+/// Executes a command about no single agent that is permitted.
+pub(crate) async fn cluster(
+    app: &App,
+    incoming: &Incoming,
+    options: Options,
+    kind: CommandKind,
+) -> Result<Granted, Failure> {
+    app.check_level(kind.needs())?;
+    decide(app, incoming, (options.key, BTreeMap::new()), kind).await
+}
+
+/// The version that a command about this agent was made on.
+pub(crate) fn versions(agent_id: &AgentId, options: &Options) -> BTreeMap<AgentId, u64> {
+    options.if_version.map(|version| (agent_id.clone(), version)).into_iter().collect()
+}
+
+/// Has the log decide a command. What it refuses is in the trail by that.
+pub(crate) async fn decide(
+    app: &App,
+    incoming: &Incoming,
+    (key, if_versions): (Option<IdempotencyKey>, BTreeMap<AgentId, u64>),
+    kind: CommandKind,
+) -> Result<Granted, Failure> {
+    let (principal, source) = (incoming.principal.clone(), incoming.source.clone());
+    let administration = Administration { principal, source, key, if_versions, kind };
+    let decided = until_decided(app, incoming, || app.handle.administer(administration.clone()));
+    decided.await.inspect_err(|failure| {
+        incoming.is_noted.store(matches!(failure, Failure::Refused(_)), Ordering::Relaxed);
+    })
+}
+
+impl Asked {
+    fn of(call: Call) -> Result<Self, Failure> {
+        const MARK_GONE: (Action, &str) = (Action::MarkAgentGone, "give up");
+        const DRAIN: (Action, &str) = (Action::DrainAgent, "drain");
+        // Members that the type does not name are of no account.
+        match (call.r#type(), call) {
+            (Type::MarkAgentGone, Call { mark_agent_gone: Some(asked), .. }) => {
+                let agent_id = agent_id(&asked.agent_id).ok_or_else(not_found)?;
+                let kind = CommandKind::MarkGone { agent_id: agent_id.clone() };
+                Ok(Self { agent_id, kind, needs: &[MARK_GONE] })
+            }
+            (Type::DrainAgent, Call { drain_agent: Some(asked), .. }) => {
+                let agent_id = agent_id(&asked.agent_id).ok_or_else(unknown)?;
+                let (max_grace, mark_gone) = (
+                    asked.max_grace_period.as_ref().map(grace).transpose()?,
+                    asked.mark_gone.unwrap_or_default(),
+                );
+                let kind = CommandKind::Drain { agent_id: agent_id.clone(), max_grace, mark_gone };
+                let needs: &[_] = if mark_gone { &[DRAIN, MARK_GONE] } else { &[DRAIN] };
+                Ok(Self { agent_id, kind, needs })
+            }
+            (Type::DeactivateAgent, Call { deactivate_agent: Some(asked), .. }) => {
+                let agent_id = agent_id(&asked.agent_id).ok_or_else(unknown)?;
+                let kind = CommandKind::Deactivate { agent_id: agent_id.clone() };
+                let needs = &[(Action::DeactivateAgent, "deactivate")];
+                Ok(Self { agent_id, kind, needs })
+            }
+            (Type::ReactivateAgent, Call { reactivate_agent: Some(asked), .. }) => {
+                let agent_id = agent_id(&asked.agent_id).ok_or_else(unknown)?;
+                let kind = CommandKind::Reactivate { agent_id: agent_id.clone() };
+                let needs = &[(Action::ReactivateAgent, "reactivate")];
+                Ok(Self { agent_id, kind, needs })
+            }
+            _ => Err(Failure::bad_request("Expecting a command about an agent")),
+        }
+    }
+}
+
+/// Whoever may not do it learns nothing about the agent.
+fn permitted(app: &App, incoming: &Incoming, asked: &Asked) -> Result<(), Failure> {
+    let principal = incoming.principal.as_ref();
+    for (action, what) in asked.needs {
+        if !app.config.authorizer.may(principal, *action, None) {
+            return Err(Forbidden::of(principal, what, "agents").into());
+        }
+    }
+    Ok(())
+}
+
+/// Mesos finds no page for an agent that is to be marked gone and was never there; everywhere
+/// else the call is wrong.
+pub(crate) fn as_mesos(kind: &CommandKind, failure: Failure) -> Failure {
+    let is_unknown = matches!(
+        &failure,
+        Failure::Refused(refused) if matches!(
+            **refused, Refused { rejection: Rejection::UnknownAgent { .. }, .. }
+        )
+    );
+    match kind {
+        CommandKind::MarkGone { .. } if is_unknown => not_found(),
+        _ => failure,
+    }
+}
+
+fn agent_id(id: &v1::AgentId) -> Option<AgentId> {
+    AgentId::parse(&id.value).ok()
+}
+
+fn unknown() -> Failure {
+    Failure::bad_request(UNKNOWN)
+}
+
+fn not_found() -> Failure {
+    Failure::NotFound(UNKNOWN.to_owned())
+}
+
+const UNKNOWN: &str = "No agent found with specified ID";
+
+/// A duration as `google.protobuf.Duration` has it; none that is negative.
+fn grace(given: &drain_agent::Duration) -> Result<Duration, Failure> {
+    let (seconds, nanos) = (given.seconds.unwrap_or_default(), given.nanos.unwrap_or_default());
+    match (u64::try_from(seconds), u32::try_from(nanos)) {
+        (Ok(seconds), Ok(nanoseconds)) if nanos < SECOND => Ok(Duration::new(seconds, nanoseconds)),
+        _ => Err(Failure::bad_request(format!(
+            "Expecting 'max_grace_period' to be a duration of at least nothing, found {seconds} \
+             seconds and {nanos} nanoseconds"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+
+    use super::*;
+
+    fn asked(json: &str) -> Result<Asked, (StatusCode, String)> {
+        let call = proto::json::decode(json.as_bytes()).unwrap();
+        Asked::of(call).map_err(|failure| match failure {
+            Failure::BadRequest { text, .. } => (StatusCode::BAD_REQUEST, text),
+            Failure::NotFound(text) => (StatusCode::NOT_FOUND, text),
+            other => panic!("{other:?}"),
+        })
+    }
+
+    #[test]
+    fn a_drain_that_ends_in_gone_needs_both_permissions() {
+        let call = r#"{"type": "DRAIN_AGENT", "drain_agent": {"agent_id": {"value": "c-S0"},
+            "max_grace_period": {"seconds": 10, "nanos": 5}, "mark_gone": true}}"#;
+        let found = asked(call).unwrap();
+        assert_eq!(
+            found.kind,
+            CommandKind::Drain {
+                agent_id: AgentId::parse("c-S0").unwrap(),
+                max_grace: Some(Duration::new(10, 5)),
+                mark_gone: true,
+            },
+        );
+        let actions: Vec<Action> = found.needs.iter().map(|(action, _)| *action).collect();
+        assert_eq!(actions, [Action::DrainAgent, Action::MarkAgentGone]);
+        let plain = r#"{"type": "DRAIN_AGENT", "drain_agent": {"agent_id": {"value": "c-S0"}}}"#;
+        assert_eq!(asked(plain).unwrap().needs.len(), 1);
+    }
+
+    #[test]
+    fn the_type_says_what_is_done() {
+        let call = r#"{"type": "DEACTIVATE_AGENT",
+            "deactivate_agent": {"agent_id": {"value": "c-S0"}},
+            "mark_agent_gone": {"agent_id": {"value": "c-S1"}}}"#;
+        let agent_id = AgentId::parse("c-S0").unwrap();
+        assert_eq!(asked(call).unwrap().kind, CommandKind::Deactivate { agent_id });
+    }
+
+    #[test]
+    fn durations_below_nothing_are_400() {
+        for period in [r#"{"seconds": -1}"#, r#"{"nanos": -1}"#, r#"{"nanos": 1000000000}"#] {
+            let call = format!(
+                r#"{{"type": "DRAIN_AGENT", "drain_agent": {{"agent_id": {{"value": "c-S0"}},
+                "max_grace_period": {period}}}}}"#
+            );
+            let (status, text) = asked(&call).unwrap_err();
+            assert_eq!(status, StatusCode::BAD_REQUEST, "{period}");
+            assert!(text.contains("'max_grace_period'"), "{text}");
+        }
+    }
+
+    #[test]
+    fn ids_that_name_nothing() {
+        let refused = |name: &str| {
+            let member = name.to_lowercase();
+            let id = r#"{"agent_id": {"value": ""}}"#;
+            asked(&format!(r#"{{"type": "{name}", "{member}": {id}}}"#)).unwrap_err()
+        };
+        for name in ["DRAIN_AGENT", "DEACTIVATE_AGENT", "REACTIVATE_AGENT"] {
+            assert_eq!(refused(name), (StatusCode::BAD_REQUEST, UNKNOWN.to_owned()), "{name}");
+        }
+        assert_eq!(refused("MARK_AGENT_GONE"), (StatusCode::NOT_FOUND, UNKNOWN.to_owned()));
+    }
+}

@@ -1,0 +1,247 @@
+//! An answer that may be large: it is made in pieces, several of them at a time, while others are
+//! on their way, and never stands in memory as a whole. A reader that is slow holds nobody up and
+//! keeps nothing but the image of the state that it reads. Must not know what it says. Next:
+//! `document/press.rs`.
+
+mod pool;
+
+use std::convert::identity;
+use std::sync::Arc;
+
+use axum::body::{Body, Bytes};
+use axum::response::Response;
+use futures::future::{self, Either};
+use futures::stream::{self, StreamExt as _};
+use http::HeaderValue;
+use http::header::CONTENT_TYPE;
+use tokio::task::JoinError;
+
+use self::pool::Press;
+
+/// Elements from which on a piece is full.
+const PIECE_ELEMENTS: usize = 1_024;
+/// Pieces that are made ahead of the one that is sent: work for the time in which the threads of
+/// the connection and of its reader wait for a processor.
+const PIECES_AHEAD: usize = 8;
+
+/// Appends something.
+type Part = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
+
+/// Parts that are made and sent together.
+type Piece = Vec<Part>;
+
+/// A stretch of an answer.
+enum Section {
+    Piece(Piece),
+    /// What stands in it is not known yet.
+    Later(Box<dyn FnOnce() -> Document + Send>),
+}
+
+impl Section {
+    fn pieces(self) -> Vec<Piece> {
+        match self {
+            Self::Piece(piece) => vec![piece],
+            Self::Later(gather) => gather().sections().flat_map(Self::pieces).collect(),
+        }
+    }
+
+    /// The same, begun at once and elsewhere.
+    fn begin(self) -> impl Future<Output = Vec<Piece>> {
+        match self {
+            Self::Piece(_) => Either::Left(future::ready(self.pieces())),
+            Self::Later(_) => Either::Right(elsewhere(|| self.pieces())),
+        }
+    }
+}
+
+/// An answer in pieces.
+#[derive(Default)]
+pub(crate) struct Document {
+    /// The sections that take nothing more.
+    full: Vec<Section>,
+    /// The piece after them, and how many elements it has.
+    last: Piece,
+    elements: usize,
+}
+
+/// What stands between the elements of a list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Joined {
+    /// A comma, as in JSON.
+    ByCommas,
+    /// Nothing: each part is a message of its own.
+    Plainly,
+}
+
+impl Joined {
+    /// Appends what stands before the element at this place.
+    pub(crate) fn before(self, place: usize, out: &mut Vec<u8>) {
+        if self == Self::ByCommas && place > 0 {
+            out.push(b',');
+        }
+    }
+}
+
+impl Document {
+    /// Adds a text.
+    pub(crate) fn text(&mut self, text: impl Into<Bytes>) {
+        let text = text.into();
+        self.part(0, move |out| out.extend_from_slice(&text));
+    }
+
+    /// Adds what is printed when its turn comes, and is as much work as so many elements.
+    pub(crate) fn part(
+        &mut self,
+        elements: usize,
+        print: impl FnOnce(&mut Vec<u8>) + Send + 'static,
+    ) {
+        self.last.push(Box::new(print));
+        self.elements += elements;
+        if self.elements >= PIECE_ELEMENTS {
+            self.end_piece();
+        }
+    }
+
+    /// Adds what was put together apart.
+    pub(crate) fn append(&mut self, rest: Self) {
+        if !rest.full.is_empty() {
+            self.end_piece();
+            self.full.extend(rest.full);
+        }
+        self.part(rest.elements, |out| rest.last.into_iter().for_each(|part| part(out)));
+    }
+
+    /// Adds what takes long to put together. That begins with the answer.
+    pub(crate) fn later(&mut self, gather: impl FnOnce() -> Self + Send + 'static) {
+        self.end_piece();
+        self.full.push(Section::Later(Box::new(gather)));
+    }
+
+    fn end_piece(&mut self) {
+        self.full.push(Section::Piece(std::mem::take(&mut self.last)));
+        self.elements = 0;
+    }
+
+    /// As much work as how many elements it is, roughly.
+    pub(super) const fn elements(&self) -> usize {
+        self.full.len() * PIECE_ELEMENTS + self.elements
+    }
+
+    /// The answer. One that is small is made at once, and says how long it is.
+    pub(crate) fn respond(self, content_type: HeaderValue) -> Response {
+        let body = match self.full.is_empty() {
+            true => Body::from(self.whole()),
+            false => {
+                let begun: Vec<_> = self.sections().map(Section::begin).collect();
+                let pieces = stream::iter(begun).then(identity).flat_map(stream::iter);
+                let press = Arc::new(Press::default());
+                Body::from_stream(
+                    pieces.map(move |piece| press.order(piece)).buffered(PIECES_AHEAD),
+                )
+            }
+        };
+        let mut response = Response::new(body);
+        response.headers_mut().insert(CONTENT_TYPE, content_type);
+        response
+    }
+
+    /// Everything as one record of a stream, which has to say its length first.
+    pub(crate) async fn record(self) -> Bytes {
+        let is_small = self.full.is_empty();
+        let make = move || proto::recordio::frame(&self.whole());
+        if is_small { make() } else { elsewhere(make).await }
+    }
+
+    /// Everything in one text.
+    pub(crate) fn whole(self) -> Vec<u8> {
+        let mut whole = Vec::new();
+        self.sections().flat_map(Section::pieces).flatten().for_each(|part| part(&mut whole));
+        whole
+    }
+
+    fn sections(self) -> impl Iterator<Item = Section> {
+        self.full.into_iter().chain([Section::Piece(self.last)])
+    }
+}
+
+/// Begins to make something on a thread that may be busy for a while.
+fn elsewhere<T: Send + 'static>(
+    make: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = T> {
+    let making = tokio::task::spawn_blocking(make);
+    async {
+        match making.await.map_err(JoinError::try_into_panic) {
+            Ok(made) => made,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The process ends.
+            Err(Err(_)) => future::pending().await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use http_body_util::BodyExt as _;
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    fn numbers(count: usize) -> Document {
+        let mut document = Document::default();
+        document.text("[");
+        for place in 0..count {
+            document.part(1, move |out| {
+                Joined::ByCommas.before(place, out);
+                out.extend_from_slice(place.to_string().as_bytes());
+            });
+        }
+        document.text("]");
+        document
+    }
+
+    #[tokio::test]
+    async fn sections_are_gathered_side_by_side_and_sent_in_their_order() {
+        let (mut document, (done, is_done)) = (Document::default(), std::sync::mpsc::channel());
+        document.later(move || is_done.recv().map(|()| numbers(2)).unwrap());
+        document.later(move || done.send(()).map(|()| numbers(1)).unwrap());
+        document.text(".");
+        let sent = document.respond(HeaderValue::from_static("x/y")).into_body().collect().await;
+        assert_eq!(sent.unwrap().to_bytes(), "[0,1][0].");
+    }
+
+    #[test]
+    fn a_reader_that_rests_holds_no_thread_and_few_pieces() {
+        let runtime = Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let (mut document, made) = (Document::default(), Arc::new(AtomicUsize::new(0)));
+        for _ in 0..3 * PIECES_AHEAD {
+            let made = Arc::clone(&made);
+            document.part(PIECE_ELEMENTS, move |out| {
+                made.fetch_add(1, Ordering::SeqCst);
+                out.push(b'.');
+            });
+        }
+        runtime.block_on(async {
+            let mut body = document.respond(HeaderValue::from_static("x/y")).into_body();
+            body.frame().await.unwrap().unwrap();
+            // The only thread is free for this once all that was ordered is made.
+            let made = elsewhere(move || made.load(Ordering::SeqCst)).await;
+            assert_eq!(made, PIECES_AHEAD);
+            assert_eq!(body.collect().await.unwrap().to_bytes().len(), 3 * PIECES_AHEAD - 1);
+        });
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn pieces_come_in_their_order() {
+        for count in [0, 1, PIECE_ELEMENTS, PIECE_ELEMENTS + 1, 10 * PIECE_ELEMENTS + 7] {
+            let expected: Vec<usize> = (0..count).collect();
+            let response = numbers(count).respond(HeaderValue::from_static("x/y"));
+            let is_whole = axum::body::HttpBody::size_hint(response.body()).exact().is_some();
+            assert_eq!(is_whole, count < PIECE_ELEMENTS, "{count}");
+            let sent = response.into_body().collect().await.unwrap().to_bytes();
+            assert_eq!(serde_json::from_slice::<Vec<usize>>(&sent).unwrap(), expected);
+            assert_eq!(numbers(count).whole(), sent);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! What frameworks use and run on all agents: one walk over the agents for a whole answer. Pure.
+//! Next: `picture.rs`.
+
+use std::collections::BTreeMap;
+
+use resources::collection::Resources;
+use resources::id::{AgentId, FrameworkId};
+use resources::resource::Resource;
+use resources::role::Role;
+use resources::task::ExecutorName;
+
+use super::{prefetch, unversioned};
+use crate::state::State;
+use crate::state::agents::Agent;
+use crate::state::frameworks::Framework;
+use crate::state::tasks::Executor;
+
+/// What each framework uses, and the executors it runs.
+#[derive(Debug, Default)]
+pub(crate) struct Usage<'a> {
+    by_framework: BTreeMap<&'a FrameworkId, Vec<Part<'a>>>,
+    executors: BTreeMap<&'a FrameworkId, Vec<Running<'a>>>,
+}
+
+/// An executor and where it runs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Running<'a> {
+    pub(crate) agent_id: &'a AgentId,
+    pub(crate) name: &'a ExecutorName,
+    pub(crate) executor: &'a Executor,
+}
+
+/// What a framework uses on some agent in one role, in unallocated form.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Part<'a> {
+    pub(crate) role: &'a Role,
+    pub(crate) resources: &'a Resources,
+}
+
+impl<'a> Usage<'a> {
+    /// What is used by this state.
+    pub(crate) fn of(state: &'a State) -> Self {
+        let mut usage = Self::default();
+        for agent in prefetch::records(state.shared_agents()).filter(|agent| agent.is_counted()) {
+            for ((framework_id, role), resources) in &agent.used_by {
+                let part = Part { role, resources };
+                usage.by_framework.entry(framework_id).or_default().push(part);
+            }
+            for (name, executor) in &agent.executors {
+                let running = Running { agent_id: &agent.id, name, executor };
+                usage.executors.entry(&name.framework_id).or_default().push(running);
+            }
+        }
+        usage
+    }
+
+    /// What a framework uses, agent by agent.
+    pub(crate) fn parts(&self, framework_id: &FrameworkId) -> &[Part<'a>] {
+        self.by_framework.get(framework_id).map_or(&[], Vec::as_slice)
+    }
+
+    /// All resources of a framework; a shared volume once per agent and role.
+    pub(crate) fn resources(
+        &self,
+        framework_id: &FrameworkId,
+    ) -> impl Iterator<Item = &'a Resource> {
+        self.parts(framework_id).iter().flat_map(|part| part.resources.iter())
+    }
+
+    /// The same as one set, by role.
+    pub(crate) fn allocated(&self, framework_id: &FrameworkId) -> Resources {
+        allocated_sum(self.parts(framework_id).iter().map(|part| (part.role, part.resources)))
+    }
+
+    /// The executors of a framework.
+    pub(crate) fn executors(&self, framework_id: &FrameworkId) -> &[Running<'a>] {
+        self.executors.get(framework_id).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// What one framework uses, by role.
+pub(crate) fn allocated_by(state: &State, framework: &Framework) -> Resources {
+    let agents = framework.agents.keys().filter_map(|agent_id| state.agent(agent_id));
+    let shares = agents.filter(|agent| agent.is_counted()).flat_map(|agent| &agent.used_by);
+    let own = shares.filter(|((id, _), _)| *id == framework.id);
+    allocated_sum(own.map(|((_, role), used)| (role, used)))
+}
+
+/// What of an agent is used, by role.
+pub(crate) fn allocated(agent: &Agent) -> Resources {
+    allocated_sum(agent.used_by.iter().map(|((_, role), used)| (role, used)))
+}
+
+/// The sum of what each role has.
+pub(crate) fn by_role<'a>(
+    shares: impl Iterator<Item = (&'a Role, &'a Resources)>,
+) -> BTreeMap<&'a Role, Resources> {
+    let mut sums: BTreeMap<_, Resources> = BTreeMap::new();
+    for (role, share) in shares {
+        sums.entry(role).and_modify(|sum| sum.add_all(share)).or_insert_with(|| share.clone());
+    }
+    sums
+}
+
+/// The same as one set, each part allocated to its role.
+pub(crate) fn allocated_sum<'a>(
+    shares: impl Iterator<Item = (&'a Role, &'a Resources)>,
+) -> Resources {
+    let mut all = Resources::new();
+    for (role, sum) in by_role(shares) {
+        all.add_all(&allocated_to(&sum, role));
+    }
+    all
+}
+
+/// The same resources, allocated to a role.
+pub(crate) fn allocated_to(resources: &Resources, role: &Role) -> Resources {
+    resources.map(|resource| unversioned::allocated(resource, role))
+}

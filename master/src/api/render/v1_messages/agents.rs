@@ -1,0 +1,68 @@
+//! GET_AGENTS (spec §5.3): agents with what they have, what of it is used and what is offered.
+//! Pure. Next: `frameworks.rs`.
+
+use proto::convert::shown::{ShownAgent, ShownAgentInfo};
+use proto::mesos::v1;
+use resources::collection::Resources;
+use resources::role::Role;
+
+use crate::api::render::read_context::Picture;
+use crate::api::render::{unversioned, usage, version};
+use crate::auth::Viewer;
+use crate::state::activation::Activation;
+use crate::state::agents::Agent;
+
+pub(crate) fn agent<'a>(picture: &Picture<'a>, agent: &'a Agent) -> ShownAgent<'a> {
+    let offers = picture.offers.of_agent(&agent.id);
+    ShownAgent {
+        active: picture.is_active(agent),
+        offered: visible(offers.map(|offer| (&offer.role, &offer.resources)), &picture.viewer),
+        ..by_itself(agent, &picture.viewer)
+    }
+}
+
+/// An agent as far as the log knows it: connections and offers are the leader's own.
+pub(crate) fn by_itself<'a>(agent: &'a Agent, viewer: &Viewer<'_>) -> ShownAgent<'a> {
+    ShownAgent {
+        info: info(agent, viewer),
+        active: agent.presence.is_here() && agent.activation.is_active(),
+        pid: unversioned::pid(agent),
+        registered_at: agent.registered_at,
+        reregistered_at: agent.reregistered_at,
+        total: agent.total.iter().filter(|resource| viewer.sees(resource)).collect(),
+        allocated: visible(agent.used_by.iter().map(|((_, role), used)| (role, used)), viewer),
+        offered: Vec::new(),
+        capabilities: version::AGENT_CAPABILITIES_V1,
+        deactivated: !agent.activation.is_active(),
+        drain_info: drain_info(agent),
+        draining_since: agent.activation.drain().map(|drain| drain.since),
+    }
+}
+
+/// Sums by role, as far as the reader may see them.
+fn visible<'a>(
+    shares: impl Iterator<Item = (&'a Role, &'a Resources)>,
+    viewer: &Viewer<'_>,
+) -> Vec<(&'a Role, Resources)> {
+    let sums = usage::by_role(shares.filter(|(role, _)| viewer.sees_role(role.as_str())));
+    sums.into_iter().map(|(role, sum)| (role, viewer.visible(&sum))).collect()
+}
+
+/// How an agent is being drained, or was.
+pub(crate) fn drain_info(agent: &Agent) -> Option<v1::DrainInfo> {
+    let (state, drain) = match agent.activation {
+        Activation::Active | Activation::Deactivated => return None,
+        Activation::Draining(drain) => (v1::DrainState::Draining, drain),
+        Activation::Drained(drain) => (v1::DrainState::Drained, drain),
+    };
+    let config = v1::DrainConfig {
+        max_grace_period: drain.max_grace.map(super::duration),
+        mark_gone: Some(drain.mark_gone),
+    };
+    Some(v1::DrainInfo { state: state.into(), config })
+}
+
+pub(crate) fn info<'a>(agent: &'a Agent, viewer: &Viewer<'_>) -> ShownAgentInfo<'a> {
+    let declared = agent.info.resources.iter().filter(|resource| viewer.sees(resource));
+    ShownAgentInfo { id: &agent.id, given: &agent.info, resources: declared.collect() }
+}

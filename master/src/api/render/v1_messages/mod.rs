@@ -1,0 +1,199 @@
+//! Answers of `/api/v1` as wire messages (spec §5.3). Pure. Must not know in which encoding they
+//! go out. Reading order: this file, `answers/agents.rs`, `answers/frameworks.rs`,
+//! `answers/tasks.rs`, `answers/operations.rs`. Next: `operator.rs`.
+
+pub(crate) mod agents;
+pub(crate) mod frameworks;
+pub(crate) mod operations;
+pub(crate) mod tasks;
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use proto::convert;
+use proto::mesos::v1::master::Response;
+use proto::mesos::v1::master::response::{
+    GetFlags, GetHealth, GetLoggingLevel, GetMaintenanceSchedule, GetMaintenanceStatus, GetMaster,
+    GetMetrics, GetQuota, GetRoles, GetVersion, GetWeights, Type,
+};
+use proto::mesos::v1::{
+    self, Address, Flag, MasterInfo, Metric, TimeInfo, VersionInfo, master_info,
+};
+use resources::collection::Resources;
+use resources::form::Format;
+use resources::id::{AgentId, ClusterId, FrameworkId, MasterId};
+use resources::time::Timestamp;
+
+use super::read_context::Picture;
+use super::roles::Roles;
+use super::usage::Usage;
+use super::{unversioned, version};
+use crate::config::{self, Config};
+use crate::leader::View;
+use crate::leader::types::scheduler::InverseAnswer;
+use crate::metrics::Sample;
+
+fn of(kind: Type) -> Response {
+    Response { r#type: Some(kind.into()), ..Response::default() }
+}
+
+pub(crate) fn health() -> Response {
+    Response { get_health: Some(GetHealth { healthy: true }), ..of(Type::GetHealth) }
+}
+
+pub(crate) fn version() -> Response {
+    let about = version::version();
+    let version_info = VersionInfo {
+        version: about.version.to_owned(),
+        build_date: Some(about.build_date),
+        build_time: Some(about.build_time),
+        build_user: Some(about.build_user.to_owned()),
+        holdfast_version: Some(about.holdfast_version.to_owned()),
+        ..VersionInfo::default()
+    };
+    Response { get_version: Some(GetVersion { version_info }), ..of(Type::GetVersion) }
+}
+
+pub(crate) fn logging_level(config: &Config) -> Response {
+    let get_logging_level = Some(GetLoggingLevel { level: config.verbosity.level() });
+    Response { get_logging_level, ..of(Type::GetLoggingLevel) }
+}
+
+pub(crate) fn flags(config: &Config) -> Response {
+    let flags = config
+        .flags
+        .iter()
+        .map(|(name, value)| Flag { name: name.clone(), value: Some(value.clone()) })
+        .collect();
+    Response { get_flags: Some(GetFlags { flags }), ..of(Type::GetFlags) }
+}
+
+pub(crate) fn metrics(samples: &[Sample]) -> Response {
+    let metrics = samples
+        .iter()
+        .filter_map(|sample| Some((sample.mesos.as_deref()?, sample.value)))
+        .map(|(name, value)| Metric { name: name.to_owned(), value: Some(value) })
+        .collect();
+    Response { get_metrics: Some(GetMetrics { metrics }), ..of(Type::GetMetrics) }
+}
+
+/// What a master is to those who look for it.
+pub(crate) fn master_info(
+    cluster_id: Option<&ClusterId>,
+    id: MasterId,
+    advertise: &config::Address,
+    ip: Option<IpAddr>,
+) -> MasterInfo {
+    let capabilities = [
+        master_info::capability::Type::AgentUpdate,
+        master_info::capability::Type::AgentDraining,
+        master_info::capability::Type::QuotaV2,
+    ];
+    MasterInfo {
+        id: unversioned::master_id(cluster_id, id),
+        // Network order read on a little-endian machine, as Mesos prints it.
+        ip: match ip {
+            Some(IpAddr::V4(ip)) => u32::from_le_bytes(ip.octets()),
+            Some(IpAddr::V6(_)) | None => 0,
+        },
+        port: u32::from(advertise.port()),
+        pid: Some(unversioned::master_pid(advertise)),
+        hostname: Some(advertise.host().to_owned()),
+        version: Some(version::VERSION.to_owned()),
+        address: Some(Address {
+            hostname: Some(advertise.host().to_owned()),
+            ip: ip.map(|ip| ip.to_string()),
+            port: i32::from(advertise.port()),
+        }),
+        domain: None,
+        capabilities: capabilities
+            .into_iter()
+            .map(|kind| master_info::Capability { r#type: Some(kind.into()) })
+            .collect(),
+    }
+}
+
+pub(crate) fn master(view: &View, config: &Config) -> Response {
+    let cluster_id = view.state.cluster_id();
+    let get_master = GetMaster {
+        master_info: Some(master_info(cluster_id, config.id, &config.advertise, config.ip)),
+        start_time: Some(unversioned::seconds(view.identity.started_at)),
+        elected_time: view.elected_at.map(unversioned::seconds),
+    };
+    Response { get_master: Some(get_master), ..of(Type::GetMaster) }
+}
+
+pub(crate) fn frameworks(picture: &Picture<'_>) -> Response {
+    let usage = Usage::of(&picture.view.state);
+    let get_frameworks = Some(frameworks::get(picture, &usage));
+    Response { get_frameworks, ..of(Type::GetFrameworks) }
+}
+
+pub(crate) fn executors(picture: &Picture<'_>) -> Response {
+    let usage = Usage::of(&picture.view.state);
+    let get_executors = Some(frameworks::get_executors(picture, &usage));
+    Response { get_executors, ..of(Type::GetExecutors) }
+}
+
+pub(crate) fn operations(picture: &Picture<'_>) -> Response {
+    Response { get_operations: Some(operations::get(picture)), ..of(Type::GetOperations) }
+}
+
+pub(crate) fn roles(roles: &Roles<'_>) -> Response {
+    let roles = roles.entries().map(|entry| v1::Role {
+        name: entry.name().to_owned(),
+        weight: entry.weight(),
+        frameworks: entry.frameworks().map(framework_id).collect(),
+        resources: to_wire(entry.in_use(), Format::Post),
+    });
+    Response { get_roles: Some(GetRoles { roles: roles.collect() }), ..of(Type::GetRoles) }
+}
+
+pub(crate) fn quota(picture: &Picture<'_>) -> Response {
+    let get_quota = GetQuota { status: crate::api::operator::quota::status(picture) };
+    Response { get_quota: Some(get_quota), ..of(Type::GetQuota) }
+}
+
+pub(crate) fn maintenance_schedule(picture: &Picture<'_>) -> Response {
+    let schedule = crate::api::operator::maintenance::schedule(picture);
+    Response {
+        get_maintenance_schedule: Some(GetMaintenanceSchedule { schedule }),
+        ..of(Type::GetMaintenanceSchedule)
+    }
+}
+
+pub(crate) fn maintenance_status(picture: &Picture<'_>, answers: &[InverseAnswer]) -> Response {
+    let status = crate::api::operator::maintenance::status(picture, answers);
+    Response {
+        get_maintenance_status: Some(GetMaintenanceStatus { status }),
+        ..of(Type::GetMaintenanceStatus)
+    }
+}
+
+pub(crate) fn weights(picture: &Picture<'_>) -> Response {
+    let get_weights = GetWeights { weight_infos: crate::api::operator::weights::infos(picture) };
+    Response { get_weights: Some(get_weights), ..of(Type::GetWeights) }
+}
+
+pub(crate) fn framework_id(id: &FrameworkId) -> v1::FrameworkId {
+    v1::FrameworkId { value: id.to_string() }
+}
+
+pub(crate) fn agent_id(id: &AgentId) -> v1::AgentId {
+    v1::AgentId { value: id.to_string() }
+}
+
+fn to_wire(resources: &Resources, format: Format) -> Vec<v1::Resource> {
+    convert::resource::list_to_wire(resources.iter(), format)
+}
+
+pub(crate) fn time(at: Timestamp) -> TimeInfo {
+    TimeInfo { nanoseconds: i64::try_from(at.as_nanos()).unwrap_or(i64::MAX) }
+}
+
+pub(crate) fn duration(length: Duration) -> v1::DurationInfo {
+    v1::DurationInfo { nanoseconds: i64::try_from(length.as_nanos()).unwrap_or(i64::MAX) }
+}
+
+#[cfg(test)]
+mod tests;

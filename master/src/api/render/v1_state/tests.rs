@@ -1,0 +1,82 @@
+//! What is made in pieces is what would be made in one.
+
+use prost::Name;
+use proto::mesos::v1::master::event::{self, Subscribed};
+
+use super::*;
+use crate::api::render::offers::Offers;
+use crate::api::render::read_context::{Picture, Reach};
+use crate::api::render::unversioned::tests::{view, work};
+use crate::api::render::v1_messages::tasks::task;
+use crate::auth::{Acls, Authorizer};
+
+/// The state as one message, made in the plainest way.
+pub(crate) fn get_state(picture: &Picture<'_>) -> GetState {
+    let mut tasks = GetTasks::default();
+    for framework in picture.frameworks() {
+        tasks.tasks.extend(picture.tasks(framework, Reach::Reachable).map(task));
+        tasks.unreachable_tasks.extend(picture.tasks(framework, Reach::Unreachable).map(task));
+        tasks.completed_tasks.extend(picture.completed_tasks(framework).map(task));
+    }
+    for framework in picture.completed_frameworks() {
+        let known = picture.known_tasks(framework);
+        tasks.completed_tasks.extend(known.chain(picture.completed_tasks(framework)).map(task));
+    }
+    let all = || picture.view.state.counted_agents();
+    let away = all().filter(|agent| !picture.view.has_returned(&agent.id));
+    let usage = Usage::of(&picture.view.state);
+    GetState {
+        get_tasks: Some(tasks),
+        get_executors: Some(frameworks::get_executors(picture, &usage)),
+        get_frameworks: Some(frameworks::get(picture, &usage)),
+        get_agents: Some(GetAgents {
+            agents: all().map(|agent| agents::agent(picture, agent).message()).collect(),
+            recovered_agents: away.map(|it| agents::info(it, &picture.viewer).message()).collect(),
+        }),
+    }
+}
+
+/// The same, to the byte in JSON and to the field in protobuf.
+fn assert_same<M>(made: impl Fn(Media) -> Document, expected: &M)
+where
+    M: Name + Default + PartialEq + std::fmt::Debug,
+{
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    assert_eq!(text(made(Media::Json).whole()), text(encode_response(expected)));
+    assert_eq!(M::decode(&*made(Media::Protobuf).whole()).unwrap(), *expected);
+}
+
+#[test]
+fn pieces_add_up_to_the_answer() {
+    let without_eve = r#"{"view_tasks": [
+        {"principals": {"type": "ANY"}, "users": {"values": ["bob"]}},
+        {"principals": {"type": "ANY"}, "users": {"type": "NONE"}}]}"#;
+    let [running, unreachable, removed] = work::many_tasks();
+    for (view, rules, counts) in [
+        (view(), "{}", [0, 0, 0]),
+        (running.clone(), "{}", [600, 0, 0]),
+        (running, without_eve, [500, 0, 0]),
+        (unreachable.clone(), "{}", [0, 600, 0]),
+        (unreachable, without_eve, [0, 500, 0]),
+        (removed, without_eve, [0, 0, 500]),
+    ] {
+        let authorizer = Authorizer::new(Acls::parse(rules).unwrap());
+        let source = Source { view, offers: Offers::default(), authorizer, principal: None };
+        let (whole, source) = (get_state(&source.picture()), &Arc::new(source));
+        let GetState { get_tasks, get_agents, .. } = whole.clone();
+        let lists = get_tasks.as_ref().unwrap();
+        let lists = [&lists.tasks, &lists.unreachable_tasks, &lists.completed_tasks];
+        assert_eq!(lists.map(Vec::len), counts);
+        assert_same(|media| tasks(source, media), &Message { get_tasks, ..of(Type::GetTasks) });
+        assert_same(|media| agents(source, media), &Message { get_agents, ..of(Type::GetAgents) });
+        let get_state = Some(whole.clone());
+        assert_same(|media| state(source, media), &Message { get_state, ..of(Type::GetState) });
+        let first = |get_state| Event {
+            r#type: Some(event::Type::Subscribed.into()),
+            subscribed: Some(Subscribed { get_state, heartbeat_interval_seconds: Some(15.0) }),
+            place: Some("7".to_owned()),
+            ..Event::default()
+        };
+        assert_same(|media| subscribed(source, media, &first(None)), &first(Some(whole)));
+    }
+}

@@ -1,0 +1,159 @@
+//! What of a list is asked for: by fields of its entries, by labels, and a page at a time (docs,
+//! Calls). The entries of a list have an order that does not change, so that a page goes on where
+//! the one before it ended, whatever came or went meanwhile. Next: `inventory.rs`.
+
+use std::collections::BTreeMap;
+
+use axum::response::Response;
+use edge::form;
+use http::HeaderValue;
+use http::header::LINK;
+use resources::resource::Label;
+use resources::validate::LABELS_MAX;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::Incoming;
+use super::error::Failure;
+use crate::api::unversioned::read;
+
+/// Parameters that are no fields: they are about the answer as a whole.
+const GENERAL: [&str; 4] = ["limit", "after", "consistency", "jsonp"];
+/// The parameter of lists whose entries have labels.
+pub(crate) const LABEL: &str = "label";
+
+/// What of a list is asked for.
+pub(crate) struct Selection {
+    /// Fields and the texts that they must have.
+    fields: BTreeMap<String, String>,
+    /// Keys that must be there, with their values where those are given.
+    labels: Vec<(String, Option<String>)>,
+    limit: usize,
+    after: Option<Place>,
+}
+
+/// Where an entry stands in its list: in the order of these texts, one after the other. The first
+/// one has no blank.
+pub(crate) type Place = [String; 2];
+
+impl Selection {
+    /// What the query says. A field that the entries do not have is a mistake: the list would
+    /// seem to be empty, or complete.
+    pub(crate) fn of(incoming: &Incoming, known: &[&str]) -> Result<Self, Failure> {
+        let mut fields = incoming.query()?.clone();
+        fields.retain(|name, _| !GENERAL.contains(&name.as_str()));
+        if let Some(name) = fields.keys().find(|name| !known.contains(&name.as_str())) {
+            let known = known.join("', '");
+            let text = format!("'{name}' is nothing to select by; there are '{known}'");
+            return Err(Failure::bad_request(text));
+        }
+        let query = incoming.query()?;
+        if form::pairs(incoming.head.uri.query().unwrap_or_default()).count() > query.len() {
+            let text = "Expecting each parameter once; several labels are separated by commas";
+            return Err(Failure::bad_request(text));
+        }
+        let limit = match query.get("limit").map(|limit| limit.parse()) {
+            None => usize::MAX,
+            Some(Ok(limit)) if limit > 0 => limit,
+            Some(_) => {
+                return Err(Failure::bad_request("Expecting 'limit' to be a number above 0"));
+            }
+        };
+        let after = match query.get("after").map(|text| text.split_once(' ')) {
+            None => None,
+            Some(Some((first, second))) => Some([first.to_owned(), second.to_owned()]),
+            Some(None) => {
+                return Err(Failure::bad_request("Expecting 'after' as the page before gave it"));
+            }
+        };
+        let labels = fields.remove(LABEL).unwrap_or_default();
+        let labels = labels.split(',').filter(|label| !label.is_empty());
+        let labels = labels.map(|label| match label.split_once('=') {
+            Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
+            None => (label.to_owned(), None),
+        });
+        let labels: Vec<_> = labels.collect();
+        if labels.len() > LABELS_MAX {
+            return Err(too_many_labels(labels.len()));
+        }
+        Ok(Self { labels, fields, limit, after })
+    }
+
+    /// The text that a field must have, for lists that look at it before they make an entry.
+    pub(crate) fn take(&mut self, name: &str) -> Option<String> {
+        self.fields.remove(name)
+    }
+
+    /// Whether all labels are there.
+    pub(crate) fn allows(&self, labels: &[Label]) -> bool {
+        self.labels.iter().all(|(key, value)| {
+            labels.iter().any(|label| {
+                let own = label.value.as_ref().map_or("", |own| own.as_str());
+                label.key.as_str() == key && value.as_ref().is_none_or(|value| value == own)
+            })
+        })
+    }
+
+    /// The page, out of entries in the order of their places. Where there is more, `Link` says
+    /// how to get it (RFC 8288).
+    pub(crate) fn answer<T: Serialize>(
+        &self,
+        incoming: &Incoming,
+        entries: impl Iterator<Item = (Place, T)>,
+    ) -> Result<Response, Failure> {
+        let entries = entries.filter(|(place, _)| self.after.as_ref().is_none_or(|it| place > it));
+        let mut entries = entries.filter(|(_, entry)| self.is_wanted(entry));
+        let mut last = None;
+        let page = entries.by_ref().take(self.limit).map(|(place, entry)| {
+            last = Some(place);
+            entry
+        });
+        let mut response = read::list(incoming, page)?;
+        if let Some(last) = last.filter(|_| entries.next().is_some())
+            && let Ok(link) = HeaderValue::from_str(&next(incoming, &last)?)
+        {
+            response.headers_mut().insert(LINK, link);
+        }
+        Ok(response)
+    }
+
+    fn is_wanted<T: Serialize>(&self, entry: &T) -> bool {
+        self.fields.is_empty()
+            || serde_json::to_value(entry).is_ok_and(|entry| {
+                self.fields.iter().all(|(name, wanted)| match &entry[name] {
+                    Value::String(text) => text == wanted,
+                    Value::Null => wanted.is_empty(),
+                    Value::Bool(is_so) => wanted.parse() == Ok(*is_so),
+                    Value::Number(number) => wanted.parse().ok() == number.as_f64(),
+                    Value::Array(_) | Value::Object(_) => false,
+                })
+            })
+    }
+}
+
+/// Each selecting label is compared with every reservation, and none has more labels than this.
+pub(crate) fn too_many_labels(found: usize) -> Failure {
+    Failure::bad_request(format!(
+        "Found {found} labels to select by; the limit is {LABELS_MAX}. Name fewer labels"
+    ))
+}
+
+/// Where the page behind this place is.
+fn next(incoming: &Incoming, last: &Place) -> Result<String, Failure> {
+    let mut next = format!("<{}?after={}", incoming.head.uri.path(), escape(&last.join(" ")));
+    for (name, value) in incoming.query()?.iter().filter(|(name, _)| *name != "after") {
+        next.extend(["&", &escape(name), "=", &escape(value)]);
+    }
+    next.push_str(">; rel=\"next\"");
+    Ok(next)
+}
+
+/// A text as part of a query.
+fn escape(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
+    let letters = text.bytes().map(|byte| match is_plain(byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    });
+    letters.collect()
+}

@@ -1,0 +1,111 @@
+//! Which requests are answered beside the leader's loop instead of on the public threads: small
+//! mutating calls of `/api/v1`, by far the most frequent requests of a busy cluster. Each of them
+//! costs microseconds and waits for nothing but the log; everything else (reads, streams, large
+//! bodies, mistakes) is somebody else's. A wrong guess costs time and never changes an answer.
+//! Next: `operator.rs`.
+
+use axum::response::Response;
+use http::header::{CONTENT_LENGTH, EXPECT};
+use http::{Method, Request, Version};
+use proto::mesos::v1::master::Call;
+use proto::mesos::v1::master::call::Type;
+
+use crate::api::request::Incoming;
+use crate::api::request::error::Failure;
+use crate::api::request::redirect::Standing;
+use crate::api::{App, operator};
+use crate::auth::Realm;
+
+/// The first bytes of a connection that are looked at.
+pub(crate) const OPENING_BYTES: usize = 24;
+/// Larger bodies take time to read.
+const BODY_BYTES_MAX: usize = 64 << 10;
+
+const PATHS: [&str; 2] = ["/api/v1", "/master/api/v1"];
+
+/// Whether a connection begins like one of mutating calls.
+pub(crate) fn is_opening(bytes: &[u8]) -> bool {
+    let rest = bytes.strip_prefix(b"POST ");
+    let after = |path: &str| rest.and_then(|rest| rest.strip_prefix(path.as_bytes()));
+    PATHS.iter().filter_map(|path| after(path)).any(|rest| rest.starts_with(b" "))
+}
+
+/// Whether the head of a request allows that it is a small mutating call. One with a query asks
+/// for more than to be carried out.
+pub(crate) fn may_be<B>(request: &Request<B>) -> bool {
+    let length = request.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok());
+    let is_small = length
+        .and_then(|length| length.parse::<usize>().ok())
+        .is_some_and(|length| length <= BODY_BYTES_MAX);
+    is_small
+        && request.method() == Method::POST
+        && request.version() == Version::HTTP_11
+        && PATHS.contains(&request.uri().path())
+        && request.uri().query().is_none()
+        && !request.headers().contains_key(EXPECT)
+}
+
+/// The call, if it is one and this master leads. What it finds instead is kept for whoever
+/// answers.
+pub(crate) async fn call(app: &App, incoming: &mut Incoming) -> Option<(Type, Box<Call>)> {
+    if !matches!(app.gate.standing(), Standing::Here(_)) {
+        return None;
+    }
+    let (kind, call) = operator::decode(incoming).await.ok()?;
+    if operator::is_mutating(kind) {
+        return Some((kind, call));
+    }
+    incoming.call = Some((kind, call));
+    None
+}
+
+/// Answers it: what `dispatch` and [`operator::call`] do with such a call, without their other
+/// ways.
+pub(crate) async fn answer(
+    app: &App,
+    incoming: &mut Incoming,
+    kind: Type,
+    call: Box<Call>,
+) -> Result<Response, Failure> {
+    incoming.principal = app.authenticate(incoming, Realm::Readwrite).await?;
+    operator::mutate(app, incoming, kind, call).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn openings() {
+        for (bytes, expected) in [
+            ("POST /api/v1 HTTP/1.1\r\n", true),
+            ("POST /master/api/v1 HTTP", true),
+            ("POST /api/v1/scheduler H", false),
+            ("POST /api/v1?wait=checkp", false),
+            ("GET /api/v1 HTTP/1.1\r\nH", false),
+            ("PRI * HTTP/2.0\r\n\r\nSM\r\n", false),
+            ("POST /api/v", false),
+            ("", false),
+        ] {
+            assert_eq!(is_opening(bytes.as_bytes()), expected, "{bytes}");
+        }
+        assert!("POST /master/api/v1 ".len() <= OPENING_BYTES);
+    }
+
+    #[test]
+    fn heads() {
+        let small = Request::post("/api/v1").header(CONTENT_LENGTH, "65536").body(());
+        assert!(may_be(&small.unwrap()));
+        for request in [
+            Request::post("/api/v1").header(CONTENT_LENGTH, "65537"),
+            Request::post("/api/v1"),
+            Request::post("/api/v1?dry_run=true").header(CONTENT_LENGTH, "10"),
+            Request::post("/api/v1/scheduler").header(CONTENT_LENGTH, "10"),
+            Request::get("/api/v1").header(CONTENT_LENGTH, "10"),
+            Request::post("/api/v1").header(CONTENT_LENGTH, "10").header(EXPECT, "100-continue"),
+        ] {
+            let request = request.body(()).unwrap();
+            assert!(!may_be(&request), "{request:?}");
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! On which thread a request is answered (`../threads.rs`): gRPC by its paths, mutating
+//! calls where they come, everything else on the public threads. Must not know any other
+//! endpoint. Next: `bypass.rs`.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::response::Response;
+use proto::holdfast::operator::operator_service_server::OperatorServiceServer;
+use tokio::runtime::Handle as Runtime;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tonic::server::NamedService;
+use tower::Service as _;
+
+use super::fast_path;
+use crate::api::grpc::agent::Agents;
+use crate::api::grpc::operator;
+use crate::api::grpc::operator::Operators;
+use crate::api::request::Incoming;
+use crate::api::request::error::ErrorForm;
+use crate::api::write::audit_buffer;
+use crate::api::{App, answer, finish};
+use crate::state::command::SourceAddr;
+
+/// Everything that is served on the public port: the gRPC services of agents and operators by
+/// their own paths, and the rest by [`route`]. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Service {
+    app: Arc<App>,
+    agents: Arc<Agents>,
+    operators: OperatorServiceServer<Operators>,
+}
+
+impl Service {
+    pub(crate) fn new(app: Arc<App>, agents: Agents) -> Self {
+        Self { operators: operator::service(Arc::clone(&app)), app, agents: Arc::new(agents) }
+    }
+
+    /// Tells the log of requests that it does not decide. Never returns.
+    pub(crate) fn tell_of_refusals(&self) -> impl Future<Output = ()> + Send + use<> {
+        audit_buffer::tell(Arc::clone(&self.app))
+    }
+
+    /// Answers a request of the client at `source`.
+    pub(crate) async fn answer(
+        mut self,
+        request: http::Request<hyper::body::Incoming>,
+        source: SourceAddr,
+    ) -> Result<Response, Infallible> {
+        let path = request.uri().path();
+        let is_of_operators = is_of::<OperatorServiceServer<Operators>>(path);
+        if !is_of_operators && !is_of::<Agents>(path) {
+            return Ok(answer(&self.app, Incoming::new(request.map(Body::new), source)).await);
+        }
+        let mut request = request;
+        request.extensions_mut().insert(source);
+        Ok(match is_of_operators {
+            true => self.operators.call(request).await?.map(Body::new),
+            false => self.agents.answer(request).await,
+        })
+    }
+
+    /// Answers a request that came where mutating calls come: such a call right here, and
+    /// everything else on the `others`, where the whole connection belongs then: an answer may
+    /// be large, or without end. `is_misplaced` says so.
+    pub(super) async fn answer_call(
+        self,
+        request: http::Request<hyper::body::Incoming>,
+        source: SourceAddr,
+        others: Runtime,
+        is_misplaced: CancellationToken,
+    ) -> Result<Response, Infallible> {
+        // The common way is the short one: what is rare stands in a box, so that it is not
+        // carried about with every call.
+        if !fast_path::may_be(&request) {
+            is_misplaced.cancel();
+            return Box::pin(elsewhere(self.answer(request, source), &others)).await;
+        }
+        let mut incoming = Incoming::new(request.map(Body::new), source);
+        match fast_path::call(&self.app, &mut incoming).await {
+            Some((kind, call)) => {
+                let form = ErrorForm::of(incoming.headers());
+                let outcome = fast_path::answer(&self.app, &mut incoming, kind, call).await;
+                if outcome.is_err() {
+                    self.app.refusals.note(&incoming, outcome.as_ref().err());
+                }
+                Ok(finish(&self.app, form, outcome))
+            }
+            None => {
+                is_misplaced.cancel();
+                let app = self.app;
+                let answering = async move { Ok(answer(&app, incoming).await) };
+                Box::pin(elsewhere(answering, &others)).await
+            }
+        }
+    }
+}
+
+/// Runs a job on another runtime, for as long as its outcome is waited for.
+async fn elsewhere<T: Send + 'static>(
+    job: impl Future<Output = T> + Send + 'static,
+    runtime: &Runtime,
+) -> T {
+    let mut jobs = JoinSet::new();
+    jobs.spawn_on(job, runtime);
+    match jobs.join_next().await.expect("one job was spawned") {
+        Ok(done) => done,
+        Err(error) => match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            // The other runtime ended, and with it the process.
+            Err(_) => std::future::pending().await,
+        },
+    }
+}
+
+/// Whether a path belongs to a gRPC service.
+fn is_of<S: NamedService>(path: &str) -> bool {
+    let rest = path.strip_prefix('/').and_then(|rest| rest.strip_prefix(S::NAME));
+    rest.is_some_and(|rest| rest.starts_with('/'))
+}

@@ -1,0 +1,4 @@
+//! Unversioned.
+
+pub(super) mod forms;
+pub(super) mod read;

@@ -1,0 +1,113 @@
+//! `/state` (spec §6.2): this master, who leads, agents, and frameworks with all their tasks.
+//! Next: `../extension.rs`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::response::Response;
+use serde::Serialize;
+
+use super::{document, frameworks, open_object, slaves};
+use crate::api::App;
+use crate::api::render::read_context::{Picture, Source};
+use crate::api::render::unversioned::Detail;
+use crate::api::render::version::Version;
+use crate::api::render::{prefetch, unversioned, version};
+use crate::api::request::Incoming;
+use crate::api::request::error::Failure;
+use crate::api::request::redirect::Standing as Leading;
+use crate::leader::View;
+use crate::metrics;
+
+/// Everything that is no list.
+#[derive(Serialize)]
+struct Head<'a> {
+    #[serde(flatten)]
+    version: Version,
+    id: String,
+    cluster_id: Option<&'a str>,
+    pid: String,
+    hostname: &'a str,
+    start_time: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    elected_time: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader_info: Option<LeaderInfo>,
+    capabilities: &'static [&'static str],
+    activated_slaves: f64,
+    deactivated_slaves: f64,
+    unreachable_slaves: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    flags: Option<&'a BTreeMap<String, String>>,
+}
+
+/// Who leads, as `/state` says it.
+#[derive(Serialize)]
+struct LeaderInfo {
+    id: String,
+    pid: String,
+    hostname: String,
+    port: u16,
+}
+
+impl LeaderInfo {
+    fn of(app: &App, view: &View) -> Option<Self> {
+        let announced = view.state.leader();
+        let (id, advertise) = match app.gate.standing() {
+            Leading::Here(_) => (app.config.id, app.config.advertise.to_string()),
+            Leading::Elsewhere(advertise) => (announced?.master_id, advertise),
+            Leading::Nowhere => return None,
+        };
+        let address: crate::config::Address = advertise.parse().ok()?;
+        Some(Self {
+            id: unversioned::master_id(view.state.cluster_id(), id),
+            pid: unversioned::master_pid(&address),
+            hostname: address.host().to_owned(),
+            port: address.port(),
+        })
+    }
+}
+
+pub(crate) fn state(
+    app: &App,
+    source: &Arc<Source>,
+    incoming: &Incoming,
+) -> Result<Response, Failure> {
+    document(incoming, |document| {
+        document.text(open_object(&head(app, &source.picture())));
+        document.text(",");
+        document.gather(source, |source| slaves::lists(source, None, Detail::Summaries));
+        document.text(",");
+        document.gather(source, |source| frameworks::lists(&source.picture(), None));
+        document.text(r#","orphan_tasks":[]}"#);
+    })
+}
+
+fn head<'a>(app: &'a App, picture: &Picture<'a>) -> Head<'a> {
+    let view = picture.view;
+    let (mut counted, mut active, mut unreachable) = (0, 0, 0);
+    for agent in prefetch::records(view.state.shared_agents()) {
+        counted += usize::from(agent.is_counted());
+        active += usize::from(agent.is_counted() && picture.is_active(agent));
+        unreachable += usize::from(agent.presence.unreachable_since().is_some());
+    }
+    let leader_info = LeaderInfo::of(app, view);
+    Head {
+        version: version::version(),
+        id: unversioned::master_id(view.state.cluster_id(), app.config.id),
+        cluster_id: view.state.cluster_id().map(resources::id::ClusterId::as_str),
+        pid: unversioned::master_pid(&app.config.advertise),
+        hostname: app.config.advertise.host(),
+        start_time: unversioned::seconds(view.identity.started_at),
+        elected_time: view.elected_at.map(unversioned::seconds),
+        leader: leader_info.as_ref().map(|leader| leader.pid.clone()),
+        leader_info,
+        capabilities: version::MASTER_CAPABILITIES,
+        activated_slaves: metrics::number(active),
+        deactivated_slaves: metrics::number(counted - active),
+        unreachable_slaves: metrics::number(unreachable),
+        flags: picture.viewer.sees_flags().then_some(&app.config.flags),
+    }
+}

@@ -1,0 +1,214 @@
+//! The answer to `?dry_run=true`: what would change, or every check that fails, each with its
+//! numbers. Nothing is written. Must not decide anything. Next: `operator.rs`.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+
+use axum::response::Response;
+use resources::form::ResourceForm;
+use resources::id::AgentId;
+use resources::resource::Resource;
+use serde::Serialize;
+
+use crate::api::App;
+use crate::api::operator::agent_commands;
+use crate::api::render::unversioned;
+use crate::api::request::Incoming;
+use crate::api::request::error::{Failure, Refused, Report};
+use crate::api::unversioned::read;
+use crate::auth::Viewer;
+use crate::leader::{Consistency, ReadFailure, Request};
+use crate::state::State;
+use crate::state::amendment::Amendment;
+use crate::state::codec::encoded_bytes;
+use crate::state::command::CommandKind;
+use crate::state::dry_run::{AgentChange, FailedCheck};
+use crate::state::rules::Rule;
+
+/// The list of failing checks ends after this many bytes. Each check may quote a long list of the
+/// agent's ports, so the size of the request does not bound it.
+const FAILING_BYTES_MAX: u64 = 4 << 20;
+
+/// The body of the answer. Exactly one of its lists is empty, or both when nothing would change.
+#[derive(Serialize)]
+struct Answer {
+    dry_run: bool,
+    would_be_accepted: bool,
+    changes: Vec<Change>,
+    failing: Vec<Failing>,
+    /// Further failing checks that did not fit into the answer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failing_omitted: Option<NonZeroUsize>,
+}
+
+/// What an agent would have instead of what it has.
+#[derive(Serialize)]
+struct Change {
+    agent_id: String,
+    /// What `If-Match` wants now.
+    resource_version: u64,
+    removed: Vec<ResourceForm>,
+    added: Vec<ResourceForm>,
+}
+
+/// What would become of an agent or a framework as a whole.
+#[derive(Serialize)]
+struct CommandAnswer {
+    #[serde(flatten)]
+    answer: Answer,
+    #[serde(flatten)]
+    amendment: Amendment,
+    /// Tasks that would end.
+    tasks: usize,
+}
+
+/// What a rule would change.
+#[derive(Serialize)]
+struct RuleAnswer {
+    #[serde(flatten)]
+    answer: Answer,
+    #[serde(flatten)]
+    amendment: Amendment,
+}
+
+/// A check that fails, as the error that the real call could get.
+#[derive(Serialize)]
+struct Failing {
+    status: u16,
+    #[serde(flatten)]
+    report: Report,
+}
+
+/// Asks the leader what would come of a request.
+pub(crate) async fn answer(
+    app: &App,
+    incoming: &Incoming,
+    request: &Request,
+) -> Result<Response, Failure> {
+    let outcome = app.handle.dry_run(request).await.map_err(|failure| match failure {
+        ReadFailure::NotLeader => app.not_here(incoming),
+        ReadFailure::NoLeader => Failure::NoLeader,
+        ReadFailure::Quarantined => Failure::Quarantined,
+    })?;
+    let viewer = app.viewer(incoming);
+    let (mut failed, mut failing, mut bytes) = (outcome.failing.into_iter(), Vec::new(), 0);
+    while bytes < FAILING_BYTES_MAX
+        && let Some(next) = failed.next()
+    {
+        let next = Failing::of(next, request, &viewer);
+        bytes += encoded_bytes(&next);
+        failing.push(next);
+    }
+    let answer = Answer {
+        dry_run: true,
+        would_be_accepted: failing.is_empty(),
+        changes: outcome.changes.iter().map(|change| Change::of(change, &viewer)).collect(),
+        failing,
+        failing_omitted: NonZeroUsize::new(failed.len()),
+    };
+    match request {
+        Request::Rule(ruling) if sees(&viewer, &ruling.rule) => {
+            // The trial has passed a barrier.
+            let view = app.view(incoming, Consistency::Stale).await?;
+            let amendment = view.state.dry_run_amendment(&ruling.rule);
+            read::json(incoming, &RuleAnswer { answer, amendment })
+        }
+        Request::Rule(_) | Request::Operate(_) | Request::Transact(_) => {
+            read::json(incoming, &answer)
+        }
+    }
+}
+
+/// Whether somebody may read what a rule would replace.
+fn sees(viewer: &Viewer<'_>, rule: &Rule) -> bool {
+    match rule {
+        Rule::Quota(update) => update.configs.iter().all(|it| viewer.sees_quota(it.role.as_str())),
+        Rule::Weights(update) => update.weights.keys().all(|role| viewer.sees_role(role.as_str())),
+        Rule::Guard(update) => viewer.sees_role(update.role.as_str()),
+        Rule::Maintenance(_) => viewer.sees_maintenance(),
+        Rule::Acls(_) => viewer.sees_flags(),
+    }
+}
+
+/// What would come of a call that changes no resources.
+pub(crate) fn verdict(incoming: &Incoming, refusal: Option<&Failure>) -> Result<Response, Failure> {
+    let answer = Answer {
+        dry_run: true,
+        would_be_accepted: refusal.is_none(),
+        changes: Vec::new(),
+        failing: refusal.into_iter().map(Failing::from).collect(),
+        failing_omitted: None,
+    };
+    read::json(incoming, &answer)
+}
+
+/// What would come of a command about one agent or framework.
+pub(crate) fn command(
+    app: &App,
+    incoming: &Incoming,
+    state: &State,
+    (if_versions, kind): (&BTreeMap<AgentId, u64>, &CommandKind),
+) -> Result<Response, Failure> {
+    let viewer = app.viewer(incoming);
+    let ((change, amendment), failing) = match state.dry_run_command(if_versions, kind) {
+        Ok(changed) => (changed, Vec::new()),
+        Err(rejection) => {
+            let refused = Failure::Refused(Box::new(Refused::new(rejection, &viewer)));
+            (Default::default(), vec![Failing::from(&agent_commands::as_mesos(kind, refused))])
+        }
+    };
+    let tasks = match kind {
+        CommandKind::MarkGone { agent_id } | CommandKind::Drain { agent_id, .. } => {
+            state.agent(agent_id).map_or(0, |agent| agent.tasks.len())
+        }
+        CommandKind::RemoveFramework { framework_id, .. } => {
+            state.framework(framework_id).map_or(0, |framework| framework.tasks.len())
+        }
+        _ => 0,
+    };
+    let changes = change.iter().map(|change| Change::of(change, &viewer)).collect();
+    let answer = Answer {
+        dry_run: true,
+        would_be_accepted: failing.is_empty(),
+        changes,
+        failing,
+        failing_omitted: None,
+    };
+    read::json(incoming, &CommandAnswer { answer, amendment, tasks })
+}
+
+impl Change {
+    fn of(change: &AgentChange, viewer: &Viewer<'_>) -> Self {
+        let forms = |resources: &[Resource]| {
+            resources
+                .iter()
+                .filter(|resource| viewer.sees(resource))
+                .map(unversioned::form)
+                .collect()
+        };
+        Self {
+            agent_id: change.agent_id.to_string(),
+            resource_version: change.resource_version,
+            removed: forms(&change.removed),
+            added: forms(&change.added),
+        }
+    }
+}
+
+impl Failing {
+    fn of(failed: FailedCheck, request: &Request, viewer: &Viewer<'_>) -> Self {
+        let mut refused = Refused::new(failed.rejection, viewer);
+        // That of a wrong element of the only list is found without it.
+        refused.index = match request {
+            Request::Operate(_) | Request::Rule(_) => None,
+            Request::Transact(_) => failed.position,
+        };
+        Self::from(&Failure::Refused(Box::new(refused)))
+    }
+}
+
+impl From<&Failure> for Failing {
+    fn from(failure: &Failure) -> Self {
+        Self { status: failure.status().as_u16(), report: failure.full_report() }
+    }
+}

@@ -1,0 +1,199 @@
+//! The sockets of `--zk-listen`. Each connection is a task that holds one session, one frame and
+//! what answers it: a client that does not read is not read either. Must not know what an answer
+//! says. Next: `../lib.rs`.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use edge::line;
+use futures::{SinkExt, StreamExt};
+use proto::zk::{Call, Connect, Reply, Request};
+use raft::runtime::random;
+use tls::{Stream, Tls};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::codec::{Framed, FramedParts, LengthDelimitedCodec};
+use tokio_util::sync::CancellationToken;
+
+use super::leader_info;
+use super::password::{Admitted, Realm};
+use super::session::Session;
+use super::tree::Leader;
+use crate::leader::Handle;
+
+/// Most connections; further ones are closed at once.
+const CONNECTIONS_MAX: usize = 4096;
+/// How long a client may take to say who it is.
+const GREETING_TIME_MAX: Duration = Duration::from_secs(5);
+/// Longest first record; usual ones have 45 bytes.
+const GREETING_BYTES_MAX: usize = 256;
+/// Longest request. The longest ones that clients of a leader's address send are watches set anew.
+const REQUEST_BYTES_MAX: usize = 16 * 1024;
+/// How long clients stay with a master that knows no leader. Others may know one, and clients that
+/// lose their connection ask there.
+const LEADERLESS_TIME_MAX: Duration = Duration::from_secs(10);
+/// Rest after a failed accept, such as for want of file descriptors.
+const ACCEPT_REST: Duration = Duration::from_millis(100);
+
+/// Questions of four letters, which take the place of the first frame, and their answers: whether
+/// the server is well, and whether it is read-only.
+const WORDS: [(&[u8; 4], &[u8]); 2] = [(b"ruok", b"imok"), (b"isro", b"rw")];
+
+type Frames = Framed<Stream, LengthDelimitedCodec>;
+
+/// A listener that is being served.
+pub(crate) struct Server {
+    stop: CancellationToken,
+    accepting: JoinHandle<()>,
+}
+
+impl Server {
+    /// Serves clients on `listener` until [`Server::shutdown`].
+    pub(crate) fn start(listener: TcpListener, tls: Option<Tls>, handle: Handle) -> Self {
+        let stop = CancellationToken::new();
+        let accepting = tokio::spawn(accept(listener, tls, handle, stop.clone()));
+        Self { stop, accepting }
+    }
+
+    /// Closes all connections: their clients go on with another master.
+    pub(crate) async fn shutdown(self) {
+        self.stop.cancel();
+        if let Err(error) = self.accepting.await {
+            tracing::error!(%error, "the listener for zk:// broke off");
+        }
+    }
+}
+
+async fn accept(listener: TcpListener, tls: Option<Tls>, handle: Handle, stop: CancellationToken) {
+    let (sender, leader) = watch::channel(None);
+    let mut tasks = JoinSet::new();
+    tasks.spawn(leader_info::keep(handle.clone(), sender));
+    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    loop {
+        // Each arm may be dropped: accepting and joining lose nothing when they are.
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok((stream, peer)) => {
+                    let Ok(place) = Arc::clone(&room).try_acquire_owned() else {
+                        tracing::debug!(%peer, "no room for another client of zk://");
+                        continue;
+                    };
+                    let (tls, handle, leader) = (tls.clone(), handle.clone(), leader.clone());
+                    tasks.spawn(async move {
+                        if let Err(error) = serve((stream, peer), tls, &handle, leader).await {
+                            tracing::debug!(%peer, %error, "a connection for zk:// ended");
+                        }
+                        drop(place);
+                    });
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "a connection for zk:// could not be accepted");
+                    tokio::time::sleep(ACCEPT_REST).await;
+                }
+            },
+            Some(_) = tasks.join_next() => {}
+            () = stop.cancelled() => break,
+        }
+    }
+    tasks.shutdown().await;
+}
+
+/// Serves a connection to its end.
+async fn serve(
+    (stream, peer): (TcpStream, SocketAddr),
+    tls: Option<Tls>,
+    handle: &Handle,
+    mut leader: watch::Receiver<Option<Leader>>,
+) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    line::watch(&stream)?;
+    let mut stream = match tls {
+        None => Stream::from(stream),
+        Some(tls) => tls.accept(stream, peer).await.ok_or(io::ErrorKind::ConnectionAborted)?,
+    };
+    let greeting = async {
+        let mut first = [0; 4];
+        stream.read_exact(&mut first).await?;
+        if let Some((_, answer)) = WORDS.iter().find(|(word, _)| **word == first) {
+            stream.write_all(answer).await?;
+            stream.shutdown().await?;
+            return Ok(None);
+        }
+        greet(stream, first, handle).await
+    };
+    let Some((mut frames, admitted)) = in_time(GREETING_TIME_MAX, greeting).await? else {
+        return Ok(());
+    };
+    let mut session = Session::new(admitted.mark, leader.borrow_and_update().as_ref());
+    let mut heard = Instant::now();
+    let mut led = Instant::now();
+    loop {
+        let is_led = leader.borrow().is_some();
+        // Each arm may be dropped: a frame that is half read stays in the buffer.
+        let (replies, is_last) = tokio::select! {
+            frame = frames.next() => {
+                let Some(frame) = frame else { return Ok(()) };
+                heard = Instant::now();
+                let call = Call::decode(&frame?).map_err(io::Error::other)?;
+                let is_last = call.request == Request::Close;
+                (session.answer(call), is_last)
+            }
+            changed = leader.changed() => {
+                changed.map_err(io::Error::other)?;
+                led = Instant::now();
+                (session.leader_changed(leader.borrow_and_update().as_ref()), false)
+            }
+            () = sleep_until(heard + admitted.silence_max) => return Ok(()),
+            () = sleep_until(led + LEADERLESS_TIME_MAX), if !is_led => return Ok(()),
+        };
+        in_time(admitted.silence_max, send(&mut frames, &replies)).await?;
+        if is_last {
+            return Ok(());
+        }
+    }
+}
+
+/// Takes the client's first record, of which `first` was read already. None when its session is
+/// not known, which it was told.
+async fn greet(
+    stream: Stream,
+    first: [u8; 4],
+    handle: &Handle,
+) -> io::Result<Option<(Frames, Admitted)>> {
+    let mut parts = FramedParts::new::<Bytes>(stream, frames_of(GREETING_BYTES_MAX));
+    parts.read_buf = BytesMut::from(&first[..]);
+    let mut frames = Framed::from_parts(parts);
+    let Some(frame) = frames.next().await else { return Ok(None) };
+    let connect = Connect::decode(&frame?).map_err(io::Error::other)?;
+    let Some((cluster_id, incarnation)) = handle.cluster() else {
+        return Err(io::Error::other("the cluster is not formed"));
+    };
+    let realm = Realm { cluster_id, incarnation };
+    // Never 0, which asks for a new session.
+    let fresh_id = (random() >> 2).cast_signed() + 1;
+    let (connected, admitted) = realm.admit(&connect, fresh_id);
+    frames.send(connected.encode()).await?;
+    *frames.codec_mut() = frames_of(REQUEST_BYTES_MAX);
+    Ok(admitted.map(|admitted| (frames, admitted)))
+}
+
+fn frames_of(bytes_max: usize) -> LengthDelimitedCodec {
+    LengthDelimitedCodec::builder().max_frame_length(bytes_max).new_codec()
+}
+
+async fn send(frames: &mut Frames, replies: &[Reply]) -> io::Result<()> {
+    for reply in replies {
+        frames.feed(reply.encode()).await?;
+    }
+    SinkExt::<Bytes>::flush(frames).await
+}
+
+async fn in_time<T>(time_max: Duration, job: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(time_max, job).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}

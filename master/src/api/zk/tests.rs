@@ -1,0 +1,278 @@
+//! Sessions against what clients do: read, watch, read again at each event, lose their connection
+//! and go on with another master.
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proto::zk::{Body, Call, Change, Connect, ErrorCode, Event, Reply, Request, Watches, xid};
+use resources::id::{ClusterId, Incarnation, Term};
+
+use super::password::{Admitted, Realm};
+use super::session::Session;
+use super::tree::{Leader, Mark};
+
+const GROUP: &str = "/mesos";
+
+fn leader(term: u64) -> Leader {
+    Leader { term: Term(term), info: format!("leader of {term}").into() }
+}
+
+fn watches(last_zxid: i64) -> Watches {
+    Watches { last_zxid, ..Watches::default() }
+}
+
+/// The one answer to a request, after what came before it.
+fn ask(session: &mut Session, request: Request) -> (Vec<Event>, Reply) {
+    let mut replies = session.answer(Call { xid: 1, request });
+    let answer = replies.pop().unwrap();
+    assert_eq!(answer.xid, 1);
+    (events(replies), answer)
+}
+
+fn events(replies: Vec<Reply>) -> Vec<Event> {
+    let event = |reply: Reply| {
+        assert_eq!((reply.xid, reply.zxid), (xid::EVENT, -1));
+        match reply.outcome {
+            Ok(Body::Event(event)) => event,
+            other => panic!("{other:?}"),
+        }
+    };
+    replies.into_iter().map(event).collect()
+}
+
+fn event(change: Change, path: &str) -> Event {
+    Event { change, path: path.to_owned() }
+}
+
+fn exists(path: &str) -> Request {
+    Request::Exists { path: path.to_owned(), watch: true }
+}
+
+fn data(path: &str) -> Request {
+    Request::GetData { path: path.to_owned(), watch: true }
+}
+
+fn children(path: &str) -> Request {
+    Request::GetChildren { path: path.to_owned(), watch: true, with_stat: true }
+}
+
+fn names(session: &mut Session) -> (Vec<String>, i64) {
+    match ask(session, children(GROUP)).1 {
+        Reply { outcome: Ok(Body::Children(names, _)), zxid, .. } => (names, zxid),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_leader_is_the_only_child_and_its_data_says_who_it_is() {
+    let mut session = Session::new(Mark::default(), Some(&leader(12)));
+    let (names, zxid) = names(&mut session);
+    assert_eq!(names, ["json.info_0000001200"]);
+    assert_eq!(zxid, 12 << 32 | 1);
+    let answer = ask(&mut session, data("/mesos/json.info_0000001200")).1;
+    let Ok(Body::Data(data, stat)) = answer.outcome else { panic!("{answer:?}") };
+    assert_eq!(data, "leader of 12");
+    assert_eq!((stat.created, stat.data_bytes, stat.children), (zxid, 12, 0));
+    let answer = ask(&mut session, children("/")).1;
+    assert!(matches!(answer.outcome, Ok(Body::Children(names, _)) if names == ["mesos"]));
+}
+
+#[test]
+fn watches_tell_once() {
+    let mut session = Session::new(Mark::default(), Some(&leader(1)));
+    let (first, second) = ("/mesos/json.info_0000000100", "/mesos/json.info_0000000200");
+    ask(&mut session, data(first));
+    ask(&mut session, children(first));
+    ask(&mut session, children(GROUP));
+    let answer = ask(&mut session, exists(second)).1;
+    assert_eq!(answer.outcome, Err(ErrorCode::NoNode));
+    assert!(session.leader_changed(Some(&leader(1))).is_empty());
+    let told = events(session.leader_changed(Some(&leader(2))));
+    assert_eq!(
+        told,
+        [
+            event(Change::Deleted, first),
+            event(Change::Created, second),
+            event(Change::Children, GROUP)
+        ]
+    );
+    assert!(session.leader_changed(None).is_empty());
+}
+
+#[test]
+fn nothing_can_be_written() {
+    let mut session = Session::new(Mark::default(), Some(&leader(1)));
+    for (request, expected) in [
+        // Mesos' own client makes sure that the group is there.
+        (Request::Create { path: GROUP.to_owned() }, Err(ErrorCode::NodeExists)),
+        (Request::Create { path: "/mesos/json.info_".to_owned() }, Err(ErrorCode::NoAuth)),
+        (Request::Write(2), Err(ErrorCode::NoAuth)),
+        (Request::Unknown(107), Err(ErrorCode::Unimplemented)),
+        (Request::Auth, Ok(Body::Nothing)),
+        (Request::Sync { path: GROUP.to_owned() }, Ok(Body::Path(GROUP.to_owned()))),
+        (data("/mesos/log_replicas"), Err(ErrorCode::NoNode)),
+        (children("/mesosphere"), Err(ErrorCode::NoNode)),
+    ] {
+        assert_eq!(ask(&mut session, request.clone()).1.outcome, expected, "{request:?}");
+    }
+}
+
+#[test]
+fn watches_are_bounded() {
+    let mut session = Session::new(Mark::default(), None);
+    // Nothing is kept of a watch on what can never be.
+    for number in 0..10_000 {
+        let answer = ask(&mut session, exists(&format!("/other/{number}"))).1;
+        assert_eq!(answer.outcome, Err(ErrorCode::NoNode));
+    }
+    let outcomes: Vec<_> = (0..100)
+        .map(|term| ask(&mut session, exists(&format!("/mesos/json.info_{term:010}"))).1.outcome)
+        .collect();
+    let refused = outcomes.iter().filter(|outcome| **outcome == Err(ErrorCode::BadArguments));
+    assert_eq!(refused.count(), 36);
+}
+
+#[test]
+fn watches_of_a_lost_connection_tell_what_was_missed() {
+    let mut session = Session::new(Mark::default(), Some(&leader(1)));
+    let (_, zxid) = names(&mut session);
+    let first = "/mesos/json.info_0000000100".to_owned();
+    let again = Watches {
+        data: vec![GROUP.to_owned(), first.clone()],
+        creation: vec!["/mesos/json.info_0000000200".to_owned()],
+        children: vec![GROUP.to_owned()],
+        ..watches(zxid)
+    };
+    for (now, expected) in [
+        (leader(1), vec![]),
+        (
+            leader(2),
+            vec![
+                event(Change::Deleted, &first),
+                event(Change::Created, "/mesos/json.info_0000000200"),
+                event(Change::Children, GROUP),
+            ],
+        ),
+    ] {
+        let mut session = Session::new(Mark::from_zxid(zxid), Some(&now));
+        let (told, answer) = ask(&mut session, Request::SetWatches(again.clone()));
+        assert_eq!((told, answer.outcome), (expected, Ok(Body::Nothing)));
+    }
+}
+
+#[test]
+fn sessions_are_known_to_every_master_of_their_cluster() {
+    let realm = |cluster_id, incarnation| Realm {
+        cluster_id: ClusterId::parse(cluster_id).unwrap(),
+        incarnation: Incarnation(incarnation),
+    };
+    let connect = |last_zxid, session_id, password: &[u8]| Connect {
+        last_zxid,
+        timeout_ms: 10_000,
+        session_id,
+        password: password.to_vec(),
+        accepts_read_only: None,
+    };
+    let (begun, admitted) = realm("c", 1).admit(&connect(7 << 32, 0, &[0; 16]), 42);
+    assert_eq!((begun.session_id, begun.timeout_ms), (42, 10_000));
+    assert_eq!(admitted.unwrap().mark, Mark::default(), "nobody here has shown it anything yet");
+
+    let again = connect(3 << 32 | 1, 42, &begun.password);
+    let (known, admitted) = realm("c", 1).admit(&again, 43);
+    assert_eq!((known.session_id, known.password), (42, begun.password));
+    let Admitted { mark, silence_max } = admitted.unwrap();
+    assert_eq!((mark.zxid(), silence_max.as_secs()), (3 << 32 | 1, 10));
+
+    for other in [realm("d", 1), realm("c", 2)] {
+        let (expired, admitted) = other.admit(&again, 43);
+        assert_eq!((expired.timeout_ms, expired.session_id, admitted), (0, 0, None));
+    }
+    let (_, admitted) = realm("c", 1).admit(&connect(1, 42, b"short"), 43);
+    assert_eq!(admitted, None);
+}
+
+/// A client that watches the list as clients do, and takes a name that it took last for no news, as
+/// pymesos does.
+#[derive(Debug, Default)]
+struct Client {
+    last_zxid: i64,
+    listed: Vec<String>,
+    last_taken: Option<String>,
+    follows: Option<String>,
+}
+
+impl Client {
+    fn read(&mut self, session: &mut Session) {
+        let (names, zxid) = names(session);
+        assert!(zxid >= self.last_zxid, "{zxid} after {}", self.last_zxid);
+        self.last_zxid = zxid;
+        match names.first() {
+            None => self.follows = None,
+            Some(name) if self.last_taken.as_ref() == Some(name) => {}
+            Some(name) => {
+                let data = ask(session, data(&format!("{GROUP}/{name}"))).1;
+                let Ok(Body::Data(data, _)) = data.outcome else { panic!("{data:?}") };
+                self.follows = Some(String::from_utf8(data.to_vec()).unwrap());
+                self.last_taken = Some(name.clone());
+            }
+        }
+        self.listed = names;
+    }
+}
+
+/// What happens in a life of the client.
+#[derive(Debug, Clone)]
+enum Step {
+    /// A master sees the leader of this term after the last one it saw, or none.
+    Sees(usize, Option<u64>),
+    /// The connection is lost, and another one made to this master.
+    Moves(usize),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let sees = (0..3_usize, proptest::option::of(0..3_u64));
+    prop_oneof![
+        sees.prop_map(|(at, term)| Step::Sees(at, term)),
+        (0..3_usize).prop_map(Step::Moves)
+    ]
+}
+
+proptest! {
+    /// Whatever masters see and however often the client moves: it follows the leader that its
+    /// master knows, unless it has heard of a later one.
+    #[test]
+    fn a_client_that_watches_knows_who_leads(steps in vec(step(), 0..40), sets_watches: bool) {
+        let mut newest = [1; 3];
+        let mut masters: [Option<Leader>; 3] = [const { None }; 3];
+        let (mut client, mut at) = (Client::default(), 0);
+        let mut session = Session::new(Mark::default(), None);
+        client.read(&mut session);
+        for step in steps {
+            match step {
+                Step::Sees(master, later) => {
+                    newest[master] += later.unwrap_or_default();
+                    masters[master] = later.map(|_| leader(newest[master]));
+                    if master == at && !session.leader_changed(masters[at].as_ref()).is_empty() {
+                        client.read(&mut session);
+                    }
+                }
+                Step::Moves(master) => {
+                    at = master;
+                    session = Session::new(Mark::from_zxid(client.last_zxid), masters[at].as_ref());
+                    let children = vec![GROUP.to_owned()];
+                    let again = Watches { children, ..watches(client.last_zxid) };
+                    // kazoo reads anew, Mesos' client sets its watches anew.
+                    let set = Request::SetWatches(again);
+                    let is_up_to_date = sets_watches && ask(&mut session, set).0.is_empty();
+                    if !is_up_to_date {
+                        client.read(&mut session);
+                    }
+                }
+            }
+            let seen = u64::try_from(client.last_zxid >> 32).unwrap();
+            let leads = masters[at].as_ref().filter(|leader| leader.term.0 >= seen);
+            let leads = leads.map(|leader| format!("leader of {}", leader.term));
+            prop_assert_eq!(&client.follows, &leads);
+            prop_assert_eq!(client.listed.len(), usize::from(leads.is_some()));
+        }
+    }
+}

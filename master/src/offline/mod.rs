@@ -1,0 +1,5 @@
+//! Offline.
+
+pub mod backup;
+pub mod dump;
+pub mod recovery;
