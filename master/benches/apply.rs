@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use master::machine::Replica;
-use master::state::command::{Command, Response};
-use master::state::{Frozen, limits};
+use master::state::Frozen;
+use master::state::command::{Command, Response, limits};
 use raft::{Batch, Machine};
 use resources::id::LogIndex;
 use resources::operation::Operation;

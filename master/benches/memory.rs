@@ -10,8 +10,8 @@ mod rig;
 use std::fs;
 use std::sync::Arc;
 
-use master::state::command::{CommandKind, Response};
-use master::state::{OperationState, limits};
+use master::state::OperationState;
+use master::state::command::{CommandKind, Response, limits};
 use mimalloc::MiMalloc;
 use resources::id::AgentId;
 use resources::operation::Operation;

@@ -15,7 +15,7 @@ use super::fairness::drf::NodeId;
 use super::frameworks::clients::Client;
 use super::obstacle::Obstacle;
 use super::types::{Capabilities, Part, Settings, Standing};
-use crate::state::owners::GuardedRoles;
+use crate::state::reservations::owner_guard::GuardedRoles;
 
 /// The two passes of a run over its agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

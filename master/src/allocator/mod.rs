@@ -47,7 +47,7 @@ use self::fairness::quota::Quotas;
 use self::frameworks::Framework;
 use self::frameworks::clients::Clients;
 pub use self::types::{Allocation, Part, Settings};
-use crate::state::owners::GuardedRoles;
+use crate::state::reservations::owner_guard::GuardedRoles;
 
 /// A new leader's wait for the agents it knows.
 #[derive(Debug, Clone, Copy)]

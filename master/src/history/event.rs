@@ -12,8 +12,8 @@ use resources::role::Role;
 
 use crate::state::command::{Change, Effect};
 use crate::state::operations::OperationState;
-use crate::state::safeguards::Safeguarded;
-use crate::state::tenure::leases::Warning;
+use crate::state::reservations::ownership::leases::Warning;
+use crate::state::reservations::safeguards::Safeguarded;
 use crate::state::{Agent, Framework, State, Task};
 
 /// Something that happened.

@@ -19,48 +19,16 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-pub mod accept;
-pub mod acls;
-pub mod activation;
-mod agent_principal;
 pub mod agents;
-pub mod amendment;
-pub mod audit;
-mod checks;
+pub mod cluster;
 pub mod codec;
 pub mod command;
-mod confirm;
-pub mod dry_run;
-pub mod effect;
-pub mod explain;
-mod feedback;
-pub mod forgotten;
 pub mod frameworks;
-pub mod gone;
-mod judge;
-pub mod keys;
-pub mod level;
-pub mod limits;
-pub mod maintenance;
-pub mod members;
-pub mod notice;
 pub mod operations;
-pub mod owners;
-pub mod presence;
-pub mod quota;
-mod reading;
-pub mod reconcile;
-pub mod rejection;
-mod reservations;
-pub mod rules;
-pub mod safeguards;
-pub mod tasks;
-pub mod tenure;
+mod queries;
+pub mod reservations;
 #[cfg(test)]
 pub(crate) mod tests;
-pub mod transactions;
-pub mod usage;
-pub mod weights;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
@@ -79,26 +47,28 @@ use resources::trie::Trie;
 use resources::weight::Weight;
 use serde::{Deserialize, Serialize};
 
-pub use self::activation::{Activation, Drain};
+pub use self::agents::activation::{Activation, Drain};
+pub use self::agents::gc::Forgotten;
+pub use self::agents::gone::Gone;
+pub use self::agents::presence::{Away, Presence};
 pub use self::agents::{Agent, AgentStatus};
+pub use self::cluster::maintenance::Maintenance;
+use self::cluster::members::{ChangeId, MemberOperation};
+pub use self::cluster::rules::Rule;
+use self::command::level;
+use self::command::limits;
+use self::command::rejection::Concern;
+pub use self::command::rejection::{ActivationRefusal, RegistrationRefusal, Rejection};
 pub use self::command::{Change, Command, CommandKind, Effect, Response, SourceAddr, Standing};
-pub use self::dry_run::{Asked, DryRun};
-pub use self::forgotten::Forgotten;
+pub use self::frameworks::apply_accept::VoidAccept;
+pub use self::frameworks::tasks::{KillRequest, Task, TaskName};
 pub use self::frameworks::{Connection, Framework};
-pub use self::gone::Gone;
-pub use self::judge::VoidAccept;
-use self::keys::{KeyLimits, KeyName, KeyTable, Looked};
-pub use self::maintenance::Maintenance;
-use self::members::{ChangeId, MemberOperation};
+pub use self::operations::dry_run::{Asked, DryRun};
+use self::operations::idempotency::{KeyLimits, KeyName, KeyTable, Looked};
+pub use self::operations::transactions::{TransactionId, TransactionRecord, TransactionState};
 pub use self::operations::{OperationRecord, OperationState};
-use self::owners::GuardedRoles;
-pub use self::presence::{Away, Presence};
-use self::rejection::Concern;
-pub use self::rejection::{ActivationRefusal, RegistrationRefusal, Rejection};
-pub use self::rules::Rule;
-pub use self::tasks::{KillRequest, Task, TaskName};
-use self::tenure::purges::{Purge, PurgeId};
-pub use self::transactions::{TransactionId, TransactionRecord, TransactionState};
+use self::reservations::owner_guard::GuardedRoles;
+use self::reservations::ownership::purges::{Purge, PurgeId};
 
 /// The highest feature level that this program knows.
 pub const LEVEL: u32 = level::HARDENING;

@@ -16,7 +16,7 @@ use resources::role::Role;
 
 use self::rig::Log;
 pub(crate) use self::rig::agent_id;
-use super::transactions::{Member, TransactionState};
+use super::operations::transactions::{Member, TransactionState};
 use super::*;
 
 fn plain(text: &str) -> Vec<Resource> {
@@ -187,7 +187,7 @@ fn memory_of_outcomes_is_bounded() {
     assert_eq!(number, 33, "outcomes of a megabyte");
     match table.look_up(&name(number, &principal), &asked, bounds) {
         Err(Rejection::KeyTableFull { quota, bytes, bytes_max, .. }) => {
-            assert_eq!(quota, keys::KeyQuota::Caller(principal.clone()));
+            assert_eq!(quota, operations::idempotency::KeyQuota::Caller(principal.clone()));
             assert!(bytes >= bytes_max);
         }
         other => panic!("{other:?}"),

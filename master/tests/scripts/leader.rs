@@ -40,7 +40,7 @@ use master::leader::core::{Core, Forgetting, Pings, Rate, Removal, Settings, Sha
 use master::leader::types::event::{Action, CallId, Event, Origin, Proposal, SessionId, WaiterId};
 use master::leader::{Administration, Call, ProposeFailure, Request, Ruling, Transaction};
 use master::state::command::{Command, CommandKind, SourceAddr};
-use master::state::transactions::{Member, TransactionId};
+use master::state::operations::transactions::{Member, TransactionId};
 use master::state::{Moment, State};
 
 use super::lines::{Line, failure, members, operation, registration};

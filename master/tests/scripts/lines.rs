@@ -39,15 +39,15 @@ use resources::quota::{Quota, QuotaConfig};
 use resources::role::Role;
 use resources::time::Timestamp;
 
+use master::state::agents::reconcile::{Choice, Held};
+use master::state::cluster::maintenance::MaintenanceUpdate;
+use master::state::cluster::quota::{Prior, QuotaUpdate};
+use master::state::cluster::rules::Rule;
+use master::state::cluster::weights::WeightUpdate;
 use master::state::command::{Command, CommandKind, IdempotencyKey, SourceAddr};
-use master::state::maintenance::MaintenanceUpdate;
-use master::state::owners::GuardUpdate;
-use master::state::quota::{Prior, QuotaUpdate};
-use master::state::reconcile::{Choice, Held};
-use master::state::rules::Rule;
-use master::state::safeguards::Care;
-use master::state::transactions::{Member, TransactionId};
-use master::state::weights::WeightUpdate;
+use master::state::operations::transactions::{Member, TransactionId};
+use master::state::reservations::owner_guard::GuardUpdate;
+use master::state::reservations::safeguards::Care;
 
 use super::notation::{amount, list};
 use super::{agents, members, schedulers, tenure};

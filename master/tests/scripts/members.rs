@@ -9,7 +9,7 @@
 use resources::id::MasterId;
 use resources::members::{MemberChange, MembershipError};
 
-use master::state::members::ChangeId;
+use master::state::cluster::members::ChangeId;
 use master::state::{CommandKind, State};
 
 use super::lines::Line;

@@ -9,10 +9,10 @@ use resources::operation::Operation;
 use resources::role::Role;
 use resources::value::{Scalar, Value};
 
-use master::state::command::{CommandKind, IdempotencyKey};
-use master::state::keys::KeyQuota;
-use master::state::rejection::{FrameworkRefusal, MaintenanceRefusal, QuotaRefusal};
-use master::state::{RegistrationRefusal, Rejection, Response, TaskName, limits};
+use master::state::command::rejection::{FrameworkRefusal, MaintenanceRefusal, QuotaRefusal};
+use master::state::command::{CommandKind, IdempotencyKey, limits};
+use master::state::operations::idempotency::KeyQuota;
+use master::state::{RegistrationRefusal, Rejection, Response, TaskName};
 
 use super::lines::command;
 use super::notation::list;

@@ -31,7 +31,7 @@ use resources::task::{
 };
 use resources::time::Timestamp;
 
-use master::state::accept::{Accept, LaunchedTask, Step, TaskRefusal};
+use master::state::command::accept::{Accept, LaunchedTask, Step, TaskRefusal};
 use master::state::command::{Absence, CommandKind, Subscription};
 
 use super::lines::{Line, operation};

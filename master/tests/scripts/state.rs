@@ -30,10 +30,10 @@ use resources::resource::Resource;
 use resources::role::Role;
 use resources::time::Timestamp;
 
+use master::state::agents::reconcile::{Comparison, compare, surplus};
 use master::state::command::{Command, CommandKind};
-use master::state::dry_run::{Asked, DryRun, Together};
-use master::state::explain::Explained;
-use master::state::reconcile::{Comparison, compare, surplus};
+use master::state::operations::dry_run::{Asked, DryRun, Together};
+use master::state::operations::explain::Explained;
 use master::state::{Effect, Moment, Rejection, Response, State, codec};
 
 use super::lines::{Line, command, members, registration};

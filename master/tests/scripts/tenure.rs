@@ -11,7 +11,7 @@ use resources::resource::Label;
 use resources::role::Role;
 use resources::time::Timestamp;
 
-use master::state::tenure::purges::{PurgeId, Scope};
+use master::state::reservations::ownership::purges::{PurgeId, Scope};
 use master::state::{Agent, CommandKind};
 
 use super::lines::Line;

@@ -15,7 +15,7 @@ use crate::allocator::fairness::drf::{NodeId, Tree};
 use crate::allocator::fairness::quota::Quotas;
 use crate::allocator::frameworks::clients::Clients;
 use crate::allocator::vec_map::Few;
-use crate::state::owners::GuardedRoles;
+use crate::state::reservations::owner_guard::GuardedRoles;
 
 /// One agent's part of the sums.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use self::entry::{Agent, AgentIndex};
 use super::Allocator;
 use super::amounts::is_countable;
 use super::types::{AgentProfile, AgentResources, REFUSE_MAX, Standing};
-use crate::state::owners::GuardedRoles;
+use crate::state::reservations::owner_guard::GuardedRoles;
 
 /// What was offered of one agent to a framework in a role: an offer, without its id.
 #[derive(Debug, Clone, Copy)]

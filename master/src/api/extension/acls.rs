@@ -19,8 +19,8 @@ use crate::auth::{Acls, Action, Forbidden};
 use crate::leader::View;
 use crate::process::acl_sync;
 use crate::state::Rule;
-use crate::state::acls::AclUpdate;
-use crate::state::limits::ACL_BYTES_MAX;
+use crate::state::cluster::acls::AclUpdate;
+use crate::state::command::limits::ACL_BYTES_MAX;
 
 /// The lists in force and where they come from.
 #[derive(Serialize)]

@@ -22,10 +22,10 @@ use crate::api::unversioned::read::json;
 use crate::auth::Viewer;
 use crate::leader::{AgentView, Consistency, Leadership, View};
 use crate::state::LEVEL;
-use crate::state::activation::Activation;
 use crate::state::agents::Agent;
-use crate::state::gone::Gone;
-use crate::state::presence::Presence;
+use crate::state::agents::activation::Activation;
+use crate::state::agents::gone::Gone;
+use crate::state::agents::presence::Presence;
 
 /// The body of `/api/v1/server`.
 #[derive(Serialize)]

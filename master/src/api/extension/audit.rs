@@ -19,10 +19,10 @@ use crate::api::unversioned::read;
 use crate::auth::Action;
 use crate::offline::dump;
 use crate::state::Response as Outcome;
-use crate::state::amendment::Amendment;
+use crate::state::command::audit_diff::Amendment;
 use crate::state::command::{Command, CommandKind, EdgeOutcome, EdgeRequest};
 use crate::state::operations::name;
-use crate::state::tenure::Reclaimed;
+use crate::state::reservations::ownership::Reclaimed;
 
 /// Entries of an answer when the client does not say.
 const LIMIT_DEFAULT: usize = 100;

@@ -22,8 +22,8 @@ use crate::api::request::{Incoming, staleness};
 use crate::auth::Viewer;
 use crate::leader::Consistency;
 use crate::state::agents::Agent;
-use crate::state::presence::Presence;
-use crate::state::safeguards::Safeguard;
+use crate::state::agents::presence::Presence;
+use crate::state::reservations::safeguards::Safeguard;
 
 /// What reservations can be selected by.
 const RESERVATION_FIELDS: &[&str] = &[

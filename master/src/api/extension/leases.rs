@@ -13,8 +13,7 @@ use crate::api::operator::agent_commands;
 use crate::api::request::Incoming;
 use crate::api::request::error::Failure;
 use crate::api::request::options::Options;
-use crate::state::command::CommandKind;
-use crate::state::level;
+use crate::state::command::{CommandKind, level};
 
 /// Refuses a time to live that would be taken for an ordinary label, and last for ever.
 pub(crate) fn check(app: &App, operation: &Operation) -> Result<(), Failure> {

@@ -16,7 +16,7 @@ use crate::api::request::selection::{Place, Selection};
 use crate::api::unversioned::read::json;
 use crate::auth::Action;
 use crate::leader::View;
-use crate::state::members::MemberOperation;
+use crate::state::cluster::members::MemberOperation;
 use crate::state::operations::{OperationRecord, name};
 
 /// One entry of `/api/v1/operations`.

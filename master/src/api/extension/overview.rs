@@ -20,7 +20,7 @@ use crate::api::request::Incoming;
 use crate::api::request::error::Failure;
 use crate::api::unversioned::read;
 use crate::state::Agent;
-use crate::state::presence::Presence;
+use crate::state::agents::presence::Presence;
 
 /// Most roles that are named.
 const ROLES_MAX: usize = 20;

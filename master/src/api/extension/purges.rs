@@ -24,7 +24,7 @@ use crate::api::unversioned::read;
 use crate::api::write::rules;
 use crate::auth::{Action, Forbidden, Viewer};
 use crate::leader::{Consistency, Granted};
-use crate::state::tenure::purges::{Purge, PurgeId, Scope};
+use crate::state::reservations::ownership::purges::{Purge, PurgeId, Scope};
 use crate::state::{Agent, CommandKind, Standing, State};
 
 /// The body that begins a purge: exactly one of these.

@@ -21,9 +21,9 @@ use crate::api::unversioned::read;
 use crate::auth::Viewer;
 use crate::leader::Consistency;
 use crate::state::agents::Agent;
+use crate::state::agents::reconcile::{Choice, Difference, Held, ReconcileRefusal};
+use crate::state::command::rejection::Rejection;
 use crate::state::command::{CommandKind, Standing};
-use crate::state::reconcile::{Choice, Difference, Held, ReconcileRefusal};
-use crate::state::rejection::Rejection;
 
 /// Only the round that settles the last difference can give orders. An object that an earlier round
 /// was to recreate would be forgotten instead.

@@ -16,7 +16,7 @@ use crate::api::request::error::Failure;
 use crate::api::request::options::Options;
 use crate::api::write::{admission, force_destroy};
 use crate::state::command::CommandKind;
-use crate::state::safeguards::Care;
+use crate::state::reservations::safeguards::Care;
 
 /// Answers the call; 200 once it is committed and applied.
 pub(crate) async fn call(

@@ -23,8 +23,7 @@ use crate::api::write::{audit_buffer, dry_run, execute};
 use crate::auth::Action;
 use crate::config::Address;
 use crate::leader::{Granted, Leadership};
-use crate::state::command::CommandKind;
-use crate::state::level;
+use crate::state::command::{CommandKind, level};
 
 /// How long a caller is kept waiting; the change goes on without it. A replacement may take 20
 /// seconds to catch up.

@@ -24,8 +24,8 @@ use crate::api::unversioned::read;
 use crate::api::write::admission::Asked;
 use crate::api::write::execute;
 use crate::leader::View;
-use crate::state::limits::TRANSACTION_OPERATIONS_MAX;
-use crate::state::transactions::TransactionId;
+use crate::state::command::limits::TRANSACTION_OPERATIONS_MAX;
+use crate::state::operations::transactions::TransactionId;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -23,8 +23,8 @@ use crate::api::write::execute::until_decided;
 use crate::auth::{Action, Forbidden};
 use crate::leader::{Administration, Consistency, Granted};
 use crate::state::command::CommandKind;
-use crate::state::keys::IdempotencyKey;
-use crate::state::rejection::Rejection;
+use crate::state::command::rejection::Rejection;
+use crate::state::operations::idempotency::IdempotencyKey;
 
 /// Nanoseconds of a second.
 const SECOND: i32 = 1_000_000_000;

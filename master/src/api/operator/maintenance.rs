@@ -22,7 +22,7 @@ use crate::api::write::rules;
 use crate::auth::Action;
 use crate::leader::types::scheduler::InverseAnswer;
 use crate::state::Rule;
-use crate::state::maintenance::MaintenanceUpdate;
+use crate::state::cluster::maintenance::MaintenanceUpdate;
 
 /// The schedule that the reader may see.
 pub(crate) fn schedule(picture: &Picture<'_>) -> Schedule {

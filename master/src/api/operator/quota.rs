@@ -20,7 +20,7 @@ use crate::api::request::error::Failure;
 use crate::api::write::rules;
 use crate::leader::Consistency;
 use crate::state::Rule;
-use crate::state::quota::{Prior, QuotaUpdate};
+use crate::state::cluster::quota::{Prior, QuotaUpdate};
 
 /// Resource names in all quotas together. The allocator keeps a sum per role and name.
 const NAMES_MAX: usize = 256;

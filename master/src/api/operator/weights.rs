@@ -15,7 +15,7 @@ use crate::api::request::error::Failure;
 use crate::api::unversioned::read;
 use crate::api::write::rules;
 use crate::state::Rule;
-use crate::state::weights::WeightUpdate;
+use crate::state::cluster::weights::WeightUpdate;
 
 /// An entry of `/weights`.
 #[derive(Serialize)]

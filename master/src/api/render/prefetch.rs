@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use branches::prefetch_read_data;
 
-use crate::state::tasks::TaskKind;
+use crate::state::frameworks::tasks::TaskKind;
 use crate::state::{Agent, Task};
 
 /// Records that are worked on while memory answers.

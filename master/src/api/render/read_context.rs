@@ -10,7 +10,7 @@ use crate::auth::{Authorizer, Viewer};
 use crate::leader::View;
 use crate::state::agents::Agent;
 use crate::state::frameworks::Framework;
-use crate::state::tasks::Task;
+use crate::state::frameworks::tasks::Task;
 
 /// What a picture shows, kept for as long as its reader takes.
 pub(crate) struct Source {

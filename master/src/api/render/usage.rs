@@ -13,7 +13,7 @@ use super::{prefetch, unversioned};
 use crate::state::State;
 use crate::state::agents::Agent;
 use crate::state::frameworks::Framework;
-use crate::state::tasks::Executor;
+use crate::state::frameworks::tasks::Executor;
 
 /// What each framework uses, and the executors it runs.
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ use http::header::IF_MATCH;
 
 use super::Incoming;
 use super::error::Failure;
-use crate::state::keys::IdempotencyKey;
+use crate::state::operations::idempotency::IdempotencyKey;
 
 /// Name of a call, chosen by its caller.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");

@@ -28,9 +28,9 @@ use crate::auth::Authorizer;
 use crate::leader::Consistency;
 use crate::leader::types::scheduler::{Ask, Offer};
 use crate::state::Frozen;
-use crate::state::accept::{LaunchedTask, Step, TaskRefusal};
-use crate::state::level;
-use crate::state::safeguards::{VolumeName, name_of};
+use crate::state::command::accept::{LaunchedTask, Step, TaskRefusal};
+use crate::state::command::level;
+use crate::state::reservations::safeguards::{VolumeName, name_of};
 
 /// What an ACCEPT asks of the leader.
 pub(super) async fn ask(

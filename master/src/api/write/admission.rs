@@ -17,8 +17,8 @@ use crate::api::request::error::{Failure, Refused};
 use crate::api::request::options::Earnest;
 use crate::leader::Consistency;
 use crate::state::Frozen;
+use crate::state::command::rejection::Rejection;
 use crate::state::operations::name;
-use crate::state::rejection::Rejection;
 
 /// An operation with the agent it is for.
 pub(crate) type Asked = (AgentId, Operation);

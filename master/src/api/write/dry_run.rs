@@ -19,11 +19,11 @@ use crate::api::unversioned::read;
 use crate::auth::Viewer;
 use crate::leader::{Consistency, ReadFailure, Request};
 use crate::state::State;
-use crate::state::amendment::Amendment;
+use crate::state::cluster::rules::Rule;
 use crate::state::codec::encoded_bytes;
 use crate::state::command::CommandKind;
-use crate::state::dry_run::{AgentChange, FailedCheck};
-use crate::state::rules::Rule;
+use crate::state::command::audit_diff::Amendment;
+use crate::state::operations::dry_run::{AgentChange, FailedCheck};
 
 /// The list of failing checks ends after this many bytes. Each check may quote a long list of the
 /// agent's ports, so the size of the request does not bound it.

@@ -28,7 +28,7 @@ use crate::leader::{
     Accepted, Call, NotSettled, ProposeFailure, Refusal, Request, Transaction, TransactionAccepted,
 };
 use crate::state::codec::encoded_bytes;
-use crate::state::limits::COMMAND_BYTES_MAX;
+use crate::state::command::limits::COMMAND_BYTES_MAX;
 use crate::state::operations::{OperationState, name};
 
 /// Names the transaction that an answer is about.

@@ -11,7 +11,7 @@ use crate::api::App;
 use crate::api::request::Incoming;
 use crate::api::request::error::Failure;
 use crate::leader::Consistency;
-use crate::state::safeguards::name_of;
+use crate::state::reservations::safeguards::name_of;
 
 /// Whether no operation gives up a volume that is unavailable, unless the caller insists.
 pub(crate) async fn check(app: &App, incoming: &Incoming, asked: &[Asked]) -> Result<(), Failure> {

@@ -16,7 +16,7 @@ use crate::api::request::options::{Earnest, Options};
 use crate::auth::{Action, Forbidden};
 use crate::leader::{Request, Ruling};
 use crate::state::Rule;
-use crate::state::owners::GuardUpdate;
+use crate::state::reservations::owner_guard::GuardUpdate;
 
 /// Executes a rule that is permitted.
 pub(crate) async fn set(

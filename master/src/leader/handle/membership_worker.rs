@@ -11,8 +11,8 @@ use super::Handle;
 use super::view::Leadership;
 use crate::leader::types::request::Administration;
 use crate::state::State;
+use crate::state::cluster::members::{ChangeId, MemberOperation, Outcome};
 use crate::state::command::CommandKind;
-use crate::state::members::{ChangeId, MemberOperation, Outcome};
 
 /// Pause before a change is taken up again that has no end on record.
 const PAUSE: Duration = Duration::from_millis(50);

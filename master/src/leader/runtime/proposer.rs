@@ -17,10 +17,10 @@ use crate::leader::types::request::{
 };
 use crate::machine::Replica;
 use crate::state::codec::encoded_bytes;
+use crate::state::command::limits::COMMAND_BYTES_MAX;
+use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, Response, SourceAddr};
-use crate::state::limits::COMMAND_BYTES_MAX;
-use crate::state::rejection::Rejection;
-use crate::state::transactions::{Member, TransactionId};
+use crate::state::operations::transactions::{Member, TransactionId};
 
 /// Bytes of one batch, at most.
 const BATCH_BYTES_MAX: u64 = 1 << 20;

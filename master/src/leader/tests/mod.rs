@@ -20,8 +20,8 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::*;
 use crate::state::command::SourceAddr;
+use crate::state::command::rejection::Rejection;
 use crate::state::operations::OperationState;
-use crate::state::rejection::Rejection;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 

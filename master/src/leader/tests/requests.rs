@@ -4,7 +4,7 @@ use resources::id::OperationId;
 
 use super::*;
 use crate::state::command::IdempotencyKey;
-use crate::state::transactions::TransactionState;
+use crate::state::operations::transactions::TransactionState;
 
 fn keyed(agent_id: &AgentId, key: &str, operation: Operation) -> Call {
     Call {

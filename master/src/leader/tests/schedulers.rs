@@ -11,7 +11,7 @@ use super::*;
 use crate::leader::types::scheduler::{
     Ask, Offer, SchedulerCall, SchedulerEvent, SchedulerRefusal, Subscribing,
 };
-use crate::state::accept::{LaunchedTask, Step};
+use crate::state::command::accept::{LaunchedTask, Step};
 use crate::state::command::{Notice, Subscription};
 
 struct Scheduler {

@@ -21,11 +21,11 @@ use serde::{Deserialize, Serialize};
 use super::request::{Administration, Granted, NotSettled, ProposeFailure, Refusal, Request};
 use super::scheduler::{SchedulerCall, SchedulerEvent, SchedulerRefusal, Subscribing};
 use crate::leader::core::handlers::explain::{Findings, Question};
-use crate::state::accept::Accept;
+use crate::state::agents::reconcile::Held;
+use crate::state::command::accept::Accept;
 use crate::state::command::{CommandKind, Effect, Response, SourceAddr};
 use crate::state::operations::OperationRecord;
-use crate::state::reconcile::Held;
-use crate::state::safeguards::VolumeName;
+use crate::state::reservations::safeguards::VolumeName;
 
 macro_rules! tickets {
     ($($(#[$doc:meta])* $name:ident $letter:literal;)*) => { $(

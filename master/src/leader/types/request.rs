@@ -16,13 +16,13 @@ use resources::operation::Operation;
 use thiserror::Error;
 
 use crate::state::State;
+use crate::state::cluster::members::ChangeId;
+use crate::state::cluster::rules::Rule;
+use crate::state::command::rejection::Rejection;
 use crate::state::command::{CommandKind, IdempotencyKey, SourceAddr};
-use crate::state::dry_run::{Asked, DryRun, FailedCheck, Together};
-use crate::state::members::ChangeId;
-use crate::state::rejection::Rejection;
-use crate::state::rules::Rule;
-use crate::state::tenure::purges::PurgeId;
-use crate::state::transactions::TransactionId;
+use crate::state::operations::dry_run::{Asked, DryRun, FailedCheck, Together};
+use crate::state::operations::transactions::TransactionId;
+use crate::state::reservations::ownership::purges::PurgeId;
 
 /// A mutating call that passed form and authorisation.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -27,7 +27,7 @@ use resources::time::Timestamp;
 use thiserror::Error;
 
 use super::request::ProposeFailure;
-use crate::state::accept::Step;
+use crate::state::command::accept::Step;
 use crate::state::command::{Notice, SourceAddr, Subscription};
 
 /// SUBSCRIBE that passed form and authorisation.

@@ -2,7 +2,15 @@
 //! both. Also how an agent is admitted. What its registration means is decided in
 //! `reconcile.rs`. Next: `agents/status.rs`.
 
-mod status;
+pub mod activation;
+mod confirm;
+pub mod gc;
+pub mod gone;
+pub mod presence;
+mod principal;
+pub mod reconcile;
+mod sync_status;
+pub mod usage;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,15 +26,15 @@ use resources::task::ExecutorName;
 use resources::time::Timestamp;
 use resources::trie::Trie;
 
-pub use self::status::{AgentStatus, Divergence, Regression};
-use super::activation::Activation;
+use self::activation::Activation;
+use self::presence::Presence;
+use self::reconcile::{Comparison, Held, Naming, Reregistered, compare, surplus};
+pub use self::sync_status::{AgentStatus, Divergence, Regression};
+use super::command::rejection::{RegistrationRefusal, Rejection};
 use super::command::{Change, Effect, Response, Standing};
+use super::frameworks::tasks::{Executor, StoppingTable, TaskName, once_per_agent};
 use super::operations::OperationRecord;
-use super::presence::Presence;
-use super::reconcile::{Comparison, Held, Naming, Reregistered, compare, surplus};
-use super::rejection::{RegistrationRefusal, Rejection};
-use super::tasks::{Executor, StoppingTable, TaskName, once_per_agent};
-use super::tenure::Tenure;
+use super::reservations::ownership::Tenure;
 use super::{Moment, State};
 
 /// An agent on record. `total = fold(confirmed, pending)` always.

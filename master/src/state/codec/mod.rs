@@ -21,9 +21,9 @@
 //! End (number of rows before it)
 //! ```
 
-mod books;
-mod terms;
-mod thaw;
+mod decode;
+mod frameworks;
+mod ownership;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -43,25 +43,25 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 
-use super::activation::Activation;
+use super::agents::activation::Activation;
+use super::agents::gc::Forgotten;
+use super::agents::gone::Gone;
+use super::agents::presence::Presence;
+use super::agents::reconcile::Held;
 use super::agents::{Agent, AgentStatus};
-use super::forgotten::Forgotten;
-use super::gone::Gone;
-use super::keys::KeyEntry;
-use super::maintenance::Maintenance;
-use super::members::MemberOperation;
+use super::cluster::maintenance::Maintenance;
+use super::cluster::members::MemberOperation;
+use super::frameworks::tasks::{Executor, Hold, Process, TaskRow};
 use super::operations::OperationRecord;
-use super::presence::Presence;
-use super::reconcile::Held;
-use super::safeguards::{Safeguard, VolumeName};
-use super::tasks::{Executor, Hold, Process, TaskRow};
-use super::tenure::purges::Purge;
-use super::transactions::TransactionRecord;
+use super::operations::idempotency::KeyEntry;
+use super::operations::transactions::TransactionRecord;
+use super::reservations::ownership::purges::Purge;
+use super::reservations::safeguards::{Safeguard, VolumeName};
 use super::{Alarm, Announcement, Frozen, LEVEL, State};
 
-use self::books::FrameworkRow;
-use self::terms::TenureRow;
-pub use self::thaw::thaw;
+pub use self::decode::thaw;
+use self::frameworks::FrameworkRow;
+use self::ownership::TenureRow;
 
 /// Largest chunk. Rows are far smaller, because commands are bounded.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -316,7 +316,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(settled)
         .chain(transactions)
         .chain(keys)
-        .chain(books::rows(state))
+        .chain(frameworks::rows(state))
         .chain(quotas)
         .chain(weights)
         .chain(maintenance)
@@ -364,7 +364,7 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
         .chain(confirmed)
         .chain(pending)
         .chain(executors)
-        .chain(terms::rows(&agent.tenure).map(|row| Row::Tenure(Box::new(row))))
+        .chain(ownership::rows(&agent.tenure).map(|row| Row::Tenure(Box::new(row))))
         .chain(stopping_rows(agent))
 }
 

@@ -5,9 +5,9 @@ use std::fmt;
 use resources::digest;
 
 use super::super::operations::describe;
-use super::super::rejection::list;
-use super::super::transactions::Member;
 use super::CommandKind;
+use super::rejection::list;
+use crate::state::operations::transactions::Member;
 
 impl fmt::Display for CommandKind {
     #[expect(

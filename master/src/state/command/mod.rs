@@ -3,7 +3,15 @@
 //! `#[serde(default)]`. Must not know who leads or how bytes travel. Next:
 //! `command/response.rs`, `command/display.rs`, `effect.rs`.
 
+pub mod accept;
+pub mod audit;
+pub mod audit_diff;
 mod display;
+pub mod effect;
+pub mod level;
+pub mod limits;
+pub mod notice;
+pub mod rejection;
 mod response;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,21 +34,20 @@ use resources::text::Text;
 use resources::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+pub use self::accept::Accept;
+pub use self::audit::{EdgeOutcome, EdgeRequest};
+pub use self::effect::{Change, Effect};
+pub use self::notice::{FeedbackState, Notice, OperationStatus};
+pub use self::rejection::{RegistrationRefusal, Rejection};
 pub use self::response::{Response, Standing};
-pub use super::accept::Accept;
-pub use super::audit::{EdgeOutcome, EdgeRequest};
-pub use super::effect::{Change, Effect};
-pub use super::keys::IdempotencyKey;
-use super::level;
-use super::members::{ChangeId, Outcome};
-pub use super::notice::{FeedbackState, Notice, OperationStatus};
-use super::presence::Away;
-use super::reconcile::{Choice, Held};
-pub use super::rejection::{RegistrationRefusal, Rejection};
-use super::rules::Rule;
-use super::safeguards::{Care, VolumeName};
-use super::tenure::purges::{PurgeId, Scope};
-use super::transactions::{Member, TransactionId};
+use super::agents::presence::Away;
+use super::agents::reconcile::{Choice, Held};
+use super::cluster::members::{ChangeId, Outcome};
+use super::cluster::rules::Rule;
+pub use super::operations::idempotency::IdempotencyKey;
+use super::operations::transactions::{Member, TransactionId};
+use super::reservations::ownership::purges::{PurgeId, Scope};
+use super::reservations::safeguards::{Care, VolumeName};
 
 /// Where a command came from: `address:port` of the caller, or the name of this program's part.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,12 +7,12 @@ use resources::id::{AgentId, FrameworkId, OperationId};
 use resources::resource::Resource;
 use serde::{Deserialize, Serialize};
 
-use super::super::amendment::Amendment;
-use super::super::members::ChangeId;
-use super::super::rejection::{Rejection, list};
-use super::super::tenure::Reclaimed;
-use super::super::tenure::purges::PurgeId;
-use super::super::transactions::TransactionId;
+use super::audit_diff::Amendment;
+use super::rejection::{Rejection, list};
+use crate::state::cluster::members::ChangeId;
+use crate::state::operations::transactions::TransactionId;
+use crate::state::reservations::ownership::Reclaimed;
+use crate::state::reservations::ownership::purges::PurgeId;
 
 /// What a command came to. Replicated: every master computes the same.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

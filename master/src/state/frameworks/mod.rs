@@ -1,7 +1,9 @@
 //! Frameworks: who is subscribed, since when another is away and until when, and what is theirs.
 //! How one is removed is in `frameworks/removal.rs`. Next: that, then `tasks.rs`.
 
+pub(super) mod apply_accept;
 mod removal;
+pub mod tasks;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,10 +22,10 @@ use resources::time::Timestamp;
 use resources::trie::Trie;
 use serde::{Deserialize, Serialize};
 
-use super::command::{Absence, Change, Effect, Response, Subscription};
-use super::rejection::{FrameworkRefusal, RegistrationRefusal, Rejection};
-use super::tasks::Task;
-use super::{Moment, State, limits};
+use self::tasks::Task;
+use super::command::rejection::{FrameworkRefusal, RegistrationRefusal, Rejection};
+use super::command::{Absence, Change, Effect, Response, Subscription, limits};
+use super::{Moment, State};
 
 /// A framework on record.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -303,6 +305,6 @@ impl State {
                 effects.extend(self.discard_framework(now, id));
             }
         }
-        (Response::Done, super::tasks::once_per_agent(effects))
+        (Response::Done, tasks::once_per_agent(effects))
     }
 }

@@ -10,13 +10,14 @@ use resources::trie::Trie;
 
 use super::super::agents::Agent;
 use super::super::command::{Absence, Change, Effect, Response};
-use super::super::tasks::{once_per_agent, said_by_master};
-use super::super::{Moment, State, level, limits};
+use super::super::{Moment, State};
+use super::tasks::{once_per_agent, said_by_master};
 use super::{Connection, Framework};
+use crate::state::command::{level, limits};
 
 impl State {
     /// Removes a framework, if its absence is still the one that is meant.
-    pub(in crate::state) fn remove_framework(
+    pub(crate) fn remove_framework(
         &mut self,
         now: Moment,
         id: &FrameworkId,
@@ -68,7 +69,7 @@ impl State {
 
     /// Whether the counter of framework ids has passed this id. Each such id was given to a
     /// framework, so one that is not live was removed and needs no tombstone.
-    pub(in crate::state) fn was_issued(&self, id: &FrameworkId) -> bool {
+    pub(crate) fn was_issued(&self, id: &FrameworkId) -> bool {
         let number = || {
             let digits =
                 id.as_str().strip_prefix(self.cluster_id()?.as_str())?.strip_prefix('-')?;

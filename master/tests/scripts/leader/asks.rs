@@ -25,7 +25,7 @@ use resources::role::Role;
 
 use master::leader::types::event::{AskId, Event};
 use master::leader::types::scheduler::{Ask, SchedulerCall, Subscribing};
-use master::state::accept::Step;
+use master::state::command::accept::Step;
 use master::state::command::{CommandKind, SourceAddr, Subscription};
 
 use crate::lines::{Line, command};

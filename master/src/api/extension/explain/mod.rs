@@ -26,7 +26,7 @@ use crate::api::write::{admission, disk_full};
 use crate::auth::Viewer;
 use crate::leader::{Consistency, View};
 use crate::state::codec::encoded_bytes;
-use crate::state::explain::Explained;
+use crate::state::operations::explain::Explained;
 use crate::state::{Agent, AgentStatus, Rejection};
 
 /// Operations that are tried on each agent: enough for a reservation and the volumes on it.

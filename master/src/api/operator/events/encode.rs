@@ -27,8 +27,8 @@ use crate::auth::Viewer;
 use crate::history::{Event, Outcome, Place};
 use crate::state::Task;
 use crate::state::operations::{OperationRecord, OperationState};
-use crate::state::safeguards::{Care, Safeguarded};
-use crate::state::tenure::leases::Warning;
+use crate::state::reservations::ownership::leases::Warning;
+use crate::state::reservations::safeguards::{Care, Safeguarded};
 
 /// Time between heartbeats, told to clients.
 pub(super) const HEARTBEAT_SECONDS: u8 = 15;

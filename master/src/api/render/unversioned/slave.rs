@@ -13,8 +13,8 @@ use super::{Amount, Summary, forms, pid, seconds};
 use crate::api::render::read_context::Picture;
 use crate::api::render::usage;
 use crate::api::render::version::AGENT_CAPABILITIES;
-use crate::state::activation::Activation;
 use crate::state::agents::Agent;
+use crate::state::agents::activation::Activation;
 
 /// An agent.
 #[derive(Debug, Serialize)]

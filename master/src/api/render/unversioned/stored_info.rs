@@ -7,7 +7,7 @@ use proto::mesos::v1;
 use serde_json::Value;
 
 use crate::state::frameworks::Framework;
-use crate::state::tasks::{Executor, Task};
+use crate::state::frameworks::tasks::{Executor, Task};
 
 /// What is shown of a task's message.
 pub(crate) fn task(task: &Task) -> GivenTask<'_> {

@@ -3,7 +3,7 @@
 use resources::task::TaskState;
 use serde::Serialize;
 
-use crate::state::tasks::Task;
+use crate::state::frameworks::tasks::Task;
 
 /// States that `/state-summary` counts, in Mesos' order.
 pub(crate) const COUNTED: [TaskState; 10] = [

@@ -9,8 +9,8 @@ use resources::role::Role;
 use crate::api::render::read_context::Picture;
 use crate::api::render::{unversioned, usage, version};
 use crate::auth::Viewer;
-use crate::state::activation::Activation;
 use crate::state::agents::Agent;
+use crate::state::agents::activation::Activation;
 
 pub(crate) fn agent<'a>(picture: &Picture<'a>, agent: &'a Agent) -> ShownAgent<'a> {
     let offers = picture.offers.of_agent(&agent.id);

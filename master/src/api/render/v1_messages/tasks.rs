@@ -3,7 +3,7 @@
 use proto::convert::shown::ShownTask;
 use proto::mesos::v1;
 
-use crate::state::tasks::Task;
+use crate::state::frameworks::tasks::Task;
 
 /// A task with the last thing that was said of it.
 pub(crate) fn task(task: &Task) -> v1::Task {

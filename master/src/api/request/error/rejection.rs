@@ -5,7 +5,7 @@ use http::StatusCode;
 
 use crate::auth::Viewer;
 use crate::state::TaskName;
-use crate::state::rejection::{QuotaRefusal, Rejection, list};
+use crate::state::command::rejection::{QuotaRefusal, Rejection, list};
 
 /// A rejection with what the edge knows of it.
 #[derive(Debug, Clone, PartialEq)]

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::auth::{Acls, Authorizer, Viewer};
-use crate::state::keys::{IdempotencyKey, KeyQuota};
-use crate::state::rejection::{RegistrationRefusal, Rejection};
+use crate::state::command::rejection::{RegistrationRefusal, Rejection};
+use crate::state::operations::idempotency::{IdempotencyKey, KeyQuota};
 
 fn agent_id() -> AgentId {
     AgentId::parse("c-S0").unwrap()

@@ -12,7 +12,7 @@ use crate::api::render::read_context::Picture;
 use crate::api::render::v1_messages::tasks::shown;
 use crate::api::request::Incoming;
 use crate::api::request::error::Failure;
-use crate::state::tasks::Task;
+use crate::state::frameworks::tasks::Task;
 
 /// Tasks on a page where the client does not say.
 const LIMIT_DEFAULT: usize = 100;

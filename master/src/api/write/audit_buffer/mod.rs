@@ -27,9 +27,9 @@ use crate::api::request::options::{Earnest, Options};
 use crate::api::request::{Incoming, route};
 use crate::api::{App, operator};
 use crate::leader::Administration;
-use crate::state::audit::Subject;
-use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, SourceAddr};
-use crate::state::{Rule, level};
+use crate::state::Rule;
+use crate::state::command::audit::Subject;
+use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, SourceAddr, level};
 
 /// Shortest time between two commands of them.
 const TELL_INTERVAL: Duration = Duration::from_secs(1);

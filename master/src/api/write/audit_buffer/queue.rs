@@ -1,9 +1,8 @@
 //! Requests that wait for the log, in bounded room that nobody can take from the others: who asks
 //! for many different things is only counted. Pure. Next: `../audit.rs`.
 
-use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest};
-use crate::state::level;
-use crate::state::limits::EDGE_REQUESTS_MAX;
+use crate::state::command::limits::EDGE_REQUESTS_MAX;
+use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, level};
 
 /// Different requests of one caller that are told in full.
 const OF_ONE_MAX: usize = 32;

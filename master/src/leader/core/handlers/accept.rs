@@ -19,8 +19,8 @@ use crate::leader::types::event::{Action, AskId, Origin, Proposal};
 use crate::leader::types::request::ProposeFailure;
 use crate::leader::types::scheduler::{Ask, SchedulerCall, SchedulerRefusal};
 use crate::state::State;
-use crate::state::accept::{Accept, Step};
 use crate::state::command::Response;
+use crate::state::command::accept::{Accept, Step};
 use crate::state::frameworks::Framework;
 
 impl Core {

@@ -20,8 +20,8 @@ use crate::leader::types::request::{
 use crate::leader::types::scheduler::{SchedulerCall, SchedulerRefusal};
 use crate::state::State;
 use crate::state::command::Response;
+use crate::state::command::rejection::Rejection;
 use crate::state::operations::name;
-use crate::state::rejection::Rejection;
 
 /// Calls that may wait for a read barrier.
 const PARKED_CALLS_MAX: usize = 16_384;

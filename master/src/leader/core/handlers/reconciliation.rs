@@ -13,10 +13,10 @@ use resources::id::{AgentId, OperationId, TaskId};
 use resources::task::{StatusReason, TaskState, TaskStatus};
 use resources::time::Timestamp;
 
-use crate::state::accept::Step;
+use crate::state::command::accept::Step;
 use crate::state::command::{FeedbackState, Notice, OperationStatus};
 use crate::state::frameworks::Framework;
-use crate::state::tasks::said_by_master;
+use crate::state::frameworks::tasks::said_by_master;
 use crate::state::{OperationState, Presence, State};
 
 /// Where a task stands. A new leader answers at once: agents that are not back yet are known.

@@ -15,9 +15,9 @@ use resources::role::Role;
 use crate::leader::core::Core;
 use crate::leader::types::event::{Action, Origin, Proposal};
 use crate::state::State;
+use crate::state::cluster::rules::Rule;
+use crate::state::cluster::weights::WeightUpdate;
 use crate::state::command::CommandKind;
-use crate::state::rules::Rule;
-use crate::state::weights::WeightUpdate;
 
 impl Core {
     /// As in Mesos, the flag counts only while no weight is on record.

@@ -26,7 +26,7 @@ use crate::leader::types::scheduler::{Ask, SchedulerCall, SchedulerRefusal};
 use crate::state::State;
 use crate::state::command::{CommandKind, Response};
 use crate::state::frameworks::Framework;
-use crate::state::tasks::KillRequest;
+use crate::state::frameworks::tasks::KillRequest;
 
 /// What a call comes to.
 enum Follow {

@@ -26,7 +26,7 @@ use self::timers::Timers;
 use super::frameworks::propose;
 use super::sessions::{Pings, Sessions};
 use crate::leader::types::event::{Action, Origin, Proposal};
-use crate::state::activation::Activation;
+use crate::state::agents::activation::Activation;
 use crate::state::command::CommandKind;
 use crate::state::{Agent, State};
 

@@ -15,7 +15,7 @@ use crate::allocator::agents::Given;
 use crate::leader::types::event::AskId;
 use crate::leader::types::scheduler::{Offer, SchedulerCall};
 use crate::state::State;
-use crate::state::accept::Step;
+use crate::state::command::accept::Step;
 
 /// An ACCEPT that is under way.
 #[derive(Debug)]

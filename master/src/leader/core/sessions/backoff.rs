@@ -7,7 +7,7 @@ use std::time::Duration;
 use resources::message::{MasterMessage, Retry};
 use resources::time::Timestamp;
 
-use crate::state::rejection::RegistrationRefusal;
+use crate::state::command::rejection::RegistrationRefusal;
 
 /// Registrations that may be proposed and not decided.
 pub(super) const ADMISSIONS_IN_FLIGHT_MAX: usize = 2_000;

@@ -31,10 +31,10 @@ pub use self::pings::Pings;
 use self::reports::Reports;
 use super::order_batches::in_messages;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionViews};
-use crate::state::command::{CommandKind, Response, SourceAddr};
-use crate::state::reconcile::Difference;
-use crate::state::rejection::RegistrationRefusal;
-use crate::state::{State, level};
+use crate::state::State;
+use crate::state::agents::reconcile::Difference;
+use crate::state::command::rejection::RegistrationRefusal;
+use crate::state::command::{CommandKind, Response, SourceAddr, level};
 
 /// All sessions of the term.
 #[derive(Debug)]

@@ -11,9 +11,9 @@ use super::backoff::{ADMISSIONS_IN_FLIGHT_MAX, Turn};
 use super::{Live, Peer, Sessions};
 use crate::leader::core::order_batches::in_messages;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionView};
+use crate::state::agents::reconcile::{Comparison, compare, for_every_master};
+use crate::state::command::rejection::Rejection;
 use crate::state::command::{Response, Standing};
-use crate::state::reconcile::{Comparison, compare, for_every_master};
-use crate::state::rejection::Rejection;
 use crate::state::{Agent, State};
 
 impl Sessions {

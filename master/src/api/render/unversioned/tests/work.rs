@@ -18,9 +18,9 @@ use crate::api::render::v1_messages;
 use crate::api::render::v1_state::tests::get_state;
 use crate::api::unversioned::read;
 use crate::leader::types::scheduler::Offer;
-use crate::state::accept::{Accept, LaunchedTask, Step};
+use crate::state::agents::presence::Presence;
 use crate::state::command::Subscription;
-use crate::state::presence::Presence;
+use crate::state::command::accept::{Accept, LaunchedTask, Step};
 
 /// What the tests look at.
 struct Scene {

@@ -1,0 +1,256 @@
+//! Confirmation: an agent's report moves a prefix of its orders into what it confirmed. What
+//! failed is taken out and the rest folded again; nothing is ever undone by an inverse, because
+//! merged amounts make inverses unsound. Next: `reconcile.rs`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use resources::collection::Resources;
+use resources::conversion::{Fold, fold};
+use resources::earlier::{Earlier, Trace};
+use resources::id::{AgentId, OperationId, Seq};
+use resources::operation::Operation;
+use resources::time::Timestamp;
+
+use super::{Agent, AgentStatus};
+use crate::state::command::rejection::Rejection;
+use crate::state::command::{Change, Effect, Response};
+use crate::state::operations::{OperationRecord, OperationState};
+use crate::state::{Moment, State};
+
+/// What moving a prefix brought to light.
+#[derive(Debug, Default)]
+pub(crate) struct Moved {
+    /// Operations that ended by it, with their outcome and without a time.
+    pub settled: Vec<Arc<OperationRecord>>,
+    /// Those that ended well when all did; nothing is written on them yet.
+    finished: Vec<Arc<OperationRecord>>,
+    /// What cannot be when both sides fold the same orders.
+    pub discrepancy: Option<String>,
+}
+
+impl Moved {
+    /// Operations that ended by it, with their outcome and without a time.
+    pub(super) fn into_settled(self) -> Vec<Arc<OperationRecord>> {
+        let finished = self.finished.into_iter();
+        let finished = finished.map(|record| ended(record, OperationState::Finished, None));
+        self.settled.into_iter().chain(finished).collect()
+    }
+}
+
+impl Agent {
+    /// Moves the orders up to `upto` into what is confirmed. `upto` has been given.
+    pub(super) fn confirm_upto(&mut self, upto: Seq, exceptions: &BTreeMap<Seq, String>) -> Moved {
+        if upto > self.confirmed_seq {
+            // It has heard of every choice before these orders.
+            self.adopts = None;
+        }
+        let mut done = Vec::new();
+        while let Some((seq, record)) = self.pending.first().filter(|(seq, _)| **seq <= upto) {
+            let (seq, record) = (*seq, Arc::clone(record));
+            self.pending.remove(&seq);
+            done.push(record);
+        }
+        let is_clean =
+            done.iter().all(|record| !record.is_settled() && !exceptions.contains_key(&record.seq));
+        if is_clean { self.confirm_clean(done) } else { self.confirm_mixed(done, exceptions, upto) }
+    }
+
+    /// All went well: the total stays as it is, and each order costs what it is long. The total
+    /// is the fold of what was confirmed and of all orders, so that it is what is confirmed once
+    /// no order is left.
+    fn confirm_clean(&mut self, done: Vec<Arc<OperationRecord>>) -> Moved {
+        let mut moved = Moved::default();
+        if self.pending.is_empty() {
+            debug_assert_eq!(
+                fold(self.confirmed(), done.iter().map(|record| &record.operation)).total,
+                self.total
+            );
+            self.confirmed = Earlier::default();
+            self.confirmed_seq = self.last_given();
+            moved.finished = done;
+            return moved;
+        }
+        for record in done {
+            let seq = record.seq;
+            if moved.discrepancy.is_none()
+                && let Err(short) =
+                    self.confirmed.follow(&self.total, &record.operation, &record.trace)
+            {
+                moved.discrepancy =
+                    Some(format!("order {seq} folds and does not confirm: {short}"));
+            }
+            if moved.discrepancy.is_some() {
+                // The prefix before it is confirmed; this and what follows stay orders.
+                self.pending.insert(seq, record);
+            } else {
+                self.confirmed_seq = seq;
+                moved.finished.push(record);
+            }
+        }
+        moved
+    }
+
+    /// Some failed: new values are computed from copies, then swapped in.
+    fn confirm_mixed(
+        &mut self,
+        done: Vec<Arc<OperationRecord>>,
+        exceptions: &BTreeMap<Seq, String>,
+        upto: Seq,
+    ) -> Moved {
+        let mut moved = Moved::default();
+        let mut failed: Vec<OperationId> = Vec::new();
+        let mut confirmed = self.confirmed();
+        for record in done {
+            let seq = record.seq;
+            match (exceptions.get(&seq), record.is_settled()) {
+                (Some(_), true) => failed.push(record.operation_id.clone()),
+                (Some(reason), false) => {
+                    failed.push(record.operation_id.clone());
+                    moved.settled.push(ended(record, OperationState::Failed, Some(reason.clone())));
+                }
+                (None, true) => {
+                    let id = &record.operation_id;
+                    moved.discrepancy = Some(format!("order {seq} ({id}) failed here, done there"));
+                }
+                (None, false) => match confirmed.apply(&record.operation) {
+                    Ok(()) => moved.settled.push(ended(record, OperationState::Finished, None)),
+                    Err(short) => {
+                        moved.discrepancy = Some(format!("order {seq} done there: {short}"));
+                        let state = OperationState::Failed;
+                        moved.settled.push(ended(record, state, Some(short.to_string())));
+                    }
+                },
+            }
+        }
+        self.confirmed_seq = upto;
+        moved.settled.extend(self.refold(confirmed, &failed));
+        moved
+    }
+
+    /// Computes the total anew, over what is confirmed now. What no longer applies has failed:
+    /// it depended on `failed`.
+    pub(super) fn refold(
+        &mut self,
+        confirmed: Resources,
+        failed: &[OperationId],
+    ) -> Vec<Arc<OperationRecord>> {
+        let open: Vec<Arc<OperationRecord>> =
+            self.pending.values().filter(|record| !record.is_settled()).cloned().collect();
+        let operations = open.iter().map(|record| -> &Operation { &record.operation });
+        let Fold { total, confirmed, failed: positions } = fold(confirmed, operations);
+        (self.total, self.confirmed) = (total, confirmed);
+        let reason = match failed {
+            [] => "its resources are gone".to_owned(),
+            [_, ..] => {
+                let ids: Vec<&str> = failed.iter().map(OperationId::as_str).collect();
+                format!("depends on {}, which failed", ids.join(" "))
+            }
+        };
+        let mut doomed = Vec::with_capacity(positions.len());
+        for position in positions {
+            let record = Arc::clone(&open[position]);
+            let record = ended(record, OperationState::Failed, Some(reason.clone()));
+            // It keeps its number: orders are dense, and the agent finds the same.
+            self.pending.insert(record.seq, Arc::clone(&record));
+            doomed.push(record);
+        }
+        doomed
+    }
+
+    /// Writes the time of their end on operations that just ended.
+    pub(crate) fn stamp(
+        &mut self,
+        settled: Vec<Arc<OperationRecord>>,
+        wall: Timestamp,
+    ) -> Vec<Arc<OperationRecord>> {
+        let stamped = settled.into_iter().map(|mut record| {
+            Arc::make_mut(&mut record).settled_at = Some(wall);
+            if let Some(order) = self.pending.get_mut(&record.seq) {
+                *order = Arc::clone(&record);
+            }
+            record
+        });
+        stamped.collect()
+    }
+}
+
+impl OperationRecord {
+    fn finish(&mut self, wall: Timestamp) {
+        (self.state, self.settled_at) = (OperationState::Finished, Some(wall));
+        self.trace = Trace::default();
+    }
+}
+
+pub(crate) fn ended(
+    mut record: Arc<OperationRecord>,
+    state: OperationState,
+    message: Option<String>,
+) -> Arc<OperationRecord> {
+    let ended = Arc::make_mut(&mut record);
+    ended.state = state;
+    ended.message = message;
+    ended.trace = Trace::default();
+    record
+}
+
+impl State {
+    pub(crate) fn confirm(
+        &mut self,
+        now: Moment,
+        agent_id: &AgentId,
+        upto: Seq,
+        exceptions: &BTreeMap<Seq, String>,
+    ) -> Result<(Response, Vec<Effect>), Rejection> {
+        let agent = self
+            .agent(agent_id)
+            .ok_or_else(|| Rejection::UnknownAgent { agent_id: agent_id.clone() })?;
+        let given = agent.last_given();
+        if upto > given {
+            let rejection = Rejection::NeverGiven { agent_id: agent_id.clone(), upto, given };
+            self.raise_alarm(now.index, rejection.to_string());
+            return Err(rejection);
+        }
+        agent.accepts_operations()?;
+        if upto <= agent.confirmed_seq {
+            let acknowledge = Effect::Acknowledge(agent_id.clone(), agent.confirmed_seq);
+            return Ok((Response::Done, vec![acknowledge]));
+        }
+        let agent = self.agent_mut(agent_id).expect("looked up above");
+        let moved = agent.confirm_upto(upto, exceptions);
+        let mut settled = agent.stamp(moved.settled, now.wall);
+        if settled.iter().any(|record| record.state == OperationState::Failed) {
+            agent.moved(now.index);
+        }
+        let mut effects = vec![Effect::Acknowledge(agent_id.clone(), agent.confirmed_seq)];
+        if moved.discrepancy.is_some() {
+            agent.status = AgentStatus::diverged();
+        }
+        if let Some(what) = moved.discrepancy {
+            effects.extend(self.raise_alarm(now.index, format!("{agent_id}: {what}")));
+            effects.push(Effect::Change(Change::AgentUpdated(agent_id.clone())));
+            effects.push(Effect::Resync(agent_id.clone()));
+        }
+        settled.extend(moved.finished.into_iter().map(|record| self.finish(record, now.wall)));
+        effects.extend(self.keep_settled(settled));
+        Ok((Response::Done, effects))
+    }
+
+    /// Writes on an operation's record that it ended well. Where no image shares the record, it
+    /// is written in its place.
+    fn finish(
+        &mut self,
+        mut record: Arc<OperationRecord>,
+        wall: Timestamp,
+    ) -> Arc<OperationRecord> {
+        if let Some(known) = self.operations.get_mut(&record.operation_id)
+            && Arc::ptr_eq(known, &record)
+        {
+            drop(record);
+            Arc::make_mut(known).finish(wall);
+            return Arc::clone(known);
+        }
+        Arc::make_mut(&mut record).finish(wall);
+        record
+    }
+}

@@ -1,0 +1,181 @@
+//! How an agent's disk differs from the log, object by object: what of it is on record, and how
+//! that is found when the agent tells its total. Next: `choices.rs`.
+
+use std::fmt;
+
+use resources::collection::Resources;
+use resources::id::{AgentId, Seq};
+use resources::resource::Resource;
+use serde::{Deserialize, Serialize};
+
+use crate::state::agents::{Agent, AgentStatus, Divergence, Regression};
+use crate::state::codec::encoded_bytes;
+use crate::state::command::rejection::{Rejection, list};
+use crate::state::command::{Effect, Response, level, limits};
+use crate::state::{Moment, State};
+
+/// What an agent held at some time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Held {
+    /// Its last order by then.
+    pub applied_seq: Seq,
+    /// `Resources::digest` of its total.
+    pub digest: u128,
+}
+
+impl fmt::Display for Held {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x} at order {}", self.digest, self.applied_seq)
+    }
+}
+
+/// How what an agent told differs from what it had confirmed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Difference {
+    /// What it told.
+    pub held: Held,
+    /// What it holds and the log does not know; the first ones of many.
+    pub foreign: Vec<Resource>,
+    /// What the log knows and it does not hold; the first ones of many.
+    pub missing: Vec<Resource>,
+}
+
+impl AgentStatus {
+    /// What differs, once the agent has told its total.
+    #[must_use]
+    pub fn difference(&self) -> Option<Difference> {
+        let (held, foreign, missing) = match self {
+            Self::Registered => return None,
+            Self::Regressed(it) => (it.held?, &it.foreign, &it.missing),
+            Self::Diverged(it) => (it.held?, &it.foreign, &it.missing),
+        };
+        Some(Difference { held, foreign: foreign.clone(), missing: missing.clone() })
+    }
+
+    /// The same kind with other lists.
+    pub(super) fn with(&self, difference: Option<Difference>) -> Self {
+        let (held, foreign, missing) = match difference {
+            None => (None, Vec::new(), Vec::new()),
+            Some(Difference { held, foreign, missing }) => (Some(held), foreign, missing),
+        };
+        match self {
+            Self::Registered => Self::Registered,
+            Self::Regressed(it) => {
+                Self::Regressed(Box::new(Regression { foreign, missing, held, ..**it }))
+            }
+            Self::Diverged(_) => Self::Diverged(Box::new(Divergence { foreign, missing, held })),
+        }
+    }
+
+    /// Of an agent whose disk was restored to this order.
+    pub(super) fn regressed(applied_seq: Seq) -> Self {
+        let (foreign, missing) = (Vec::new(), Vec::new());
+        Self::Regressed(Box::new(Regression { applied_seq, foreign, missing, held: None }))
+    }
+
+    /// Of an agent that holds something else, which is not known yet.
+    pub(crate) fn diverged() -> Self {
+        Self::Diverged(Box::default())
+    }
+}
+
+impl State {
+    /// What an agent holds at `applied_seq` beyond and short of the log, object by object, as
+    /// far as it fits a record. None when nothing waits for it, or all of it is on record.
+    #[must_use]
+    pub fn divergence(
+        &self,
+        agent_id: &AgentId,
+        applied_seq: Seq,
+        held: &[Resource],
+    ) -> Option<Difference> {
+        let agent = self.agent(agent_id)?;
+        let is_awaited = match &agent.status {
+            AgentStatus::Registered => false,
+            AgentStatus::Regressed(stands) => stands.applied_seq == applied_seq,
+            AgentStatus::Diverged(_) => true,
+        };
+        let told: Resources = held.iter().cloned().collect();
+        let held = Held { applied_seq, digest: told.digest() };
+        let confirmed = agent.confirmed();
+        let (foreign, missing) = (without(&told, &confirmed), without(&confirmed, &told));
+        let difference = Difference { held, foreign, missing };
+        let is_news = agent.status.difference().as_ref() != Some(&difference);
+        (is_awaited && is_news).then_some(difference)
+    }
+
+    pub(crate) fn record_divergence(
+        &mut self,
+        now: Moment,
+        agent_id: &AgentId,
+        (foreign, missing, held): (&[Resource], &[Resource], Option<Held>),
+    ) -> Result<(Response, Vec<Effect>), Rejection> {
+        let agent = self
+            .agent_mut(agent_id)
+            .ok_or_else(|| Rejection::UnknownAgent { agent_id: agent_id.clone() })?;
+        let status = match &agent.status {
+            AgentStatus::Registered => return Ok((Response::Done, Vec::new())),
+            AgentStatus::Regressed(stands) => {
+                let Some(held) = held.filter(|held| held.applied_seq == stands.applied_seq) else {
+                    return Ok((Response::Done, Vec::new()));
+                };
+                let (foreign, missing) = (foreign.to_vec(), missing.to_vec());
+                agent.status.with(Some(Difference { held, foreign, missing }))
+            }
+            AgentStatus::Diverged(_) => {
+                let (foreign, missing) = (foreign.to_vec(), missing.to_vec());
+                AgentStatus::Diverged(Box::new(Divergence { foreign, missing, held }))
+            }
+        };
+        if agent.status == status {
+            return Ok((Response::Done, Vec::new()));
+        }
+        agent.status = status;
+        let list = if self.level >= level::HARDENING { abridged } else { list };
+        let (foreign, missing) = (list(foreign), list(missing));
+        let text = format!("{agent_id}: foreign {foreign}, missing {missing}");
+        Ok((Response::Done, self.raise_alarm(now.index, text)))
+    }
+}
+
+impl Agent {
+    /// Whether more differs than these lists name, so that settling them takes several rounds.
+    #[must_use]
+    pub fn differs_beyond(&self, difference: &Difference) -> bool {
+        let mut settled = self.confirmed();
+        difference.missing.iter().for_each(|resource| settled.subtract(resource));
+        difference.foreign.iter().for_each(|resource| settled.add(resource));
+        settled.digest() != difference.held.digest
+    }
+
+    /// From where it counts its orders after a choice, and the digest of what was accepted, as
+    /// long as it may not know.
+    #[must_use]
+    pub fn adoption(&self) -> Option<(Seq, u128)> {
+        self.adopts.as_ref().map(|held| (self.confirmed_seq, held.digest))
+    }
+}
+
+/// What `these` holds beyond `those`, each share for itself.
+fn without(these: &Resources, those: &Resources) -> Vec<Resource> {
+    let mut rest = these.clone();
+    rest.subtract_all(those);
+    let mut bytes = 0;
+    let fits = |resource: &&Resource| {
+        let has_room = bytes < limits::DIVERGING_BYTES_MAX;
+        bytes += encoded_bytes(resource);
+        has_room
+    };
+    rest.iter_with_shares().take(limits::DIVERGING_OBJECTS_MAX).take_while(fits).cloned().collect()
+}
+
+/// The start of a list, for an alarm.
+fn abridged(resources: &[Resource]) -> String {
+    const NAMED_MAX: usize = 8;
+    match resources.split_at_checked(NAMED_MAX) {
+        Some((named, rest)) if !rest.is_empty() => {
+            format!("{} and {} more", list(named), rest.len())
+        }
+        Some(_) | None => list(resources),
+    }
+}

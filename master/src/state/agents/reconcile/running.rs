@@ -1,0 +1,161 @@
+//! What runs on an agent that registers, against what the log says of it. Next: `../codec.rs`.
+
+use std::collections::BTreeSet;
+
+use resources::id::{AgentId, FrameworkId, Seq, TaskId};
+use resources::message::{Instruction, Registration};
+use resources::task::{ExecutorName, StatusReason, TaskState};
+
+use crate::state::agents::Agent;
+use crate::state::command::Effect;
+use crate::state::frameworks::tasks::{Process, Stopping, TaskName};
+use crate::state::{Moment, State};
+
+/// How the processes that an agent reports differ from the log.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Lost {
+    tasks: Vec<TaskName>,
+    executors: Vec<ExecutorName>,
+    /// Stopping processes that have ended.
+    stopped: Vec<Process>,
+    /// Whether it runs a process that the log does not know.
+    has_unknown: bool,
+}
+
+impl Lost {
+    pub(super) fn is_empty(&self) -> bool {
+        self.tasks.is_empty()
+            && self.executors.is_empty()
+            && self.stopped.is_empty()
+            && !self.has_unknown
+    }
+
+    /// Whatever was launched by an order that the agent has carried out, or once had, and that
+    /// it does not report.
+    pub(super) fn of(state: &State, known: &Agent, registration: &Registration) -> Self {
+        let carried_out = known.confirmed_seq.max(registration.applied_seq);
+        let reported: BTreeSet<(&FrameworkId, &TaskId)> =
+            registration.tasks.iter().map(|task| (&task.framework_id, &task.task_id)).collect();
+        let running: BTreeSet<&ExecutorName> = registration.executors.iter().collect();
+        let tasks = known.tasks.iter().filter(|(name, launch)| {
+            **launch <= carried_out && !reported.contains(&(&name.framework_id, &name.task_id))
+        });
+        let executors = known
+            .executors
+            .iter()
+            .filter(|(name, executor)| executor.launch <= carried_out && !running.contains(name));
+        let live: BTreeSet<TaskName> = live_tasks(registration).collect();
+        let stopped = known.stopping.iter().filter(|(process, entry)| {
+            let is_running = match process {
+                Process::Task(name) => live.contains(name),
+                Process::Executor(name) => running.contains(name),
+            };
+            entry.launch <= carried_out && !is_running
+        });
+        Self {
+            stopped: stopped.map(|(process, _)| process.clone()).collect(),
+            has_unknown: state.defers_release()
+                && !unknown_processes(known, registration).is_empty(),
+            tasks: tasks.map(|(name, _)| name.clone()).collect(),
+            executors: executors.map(|(name, _)| name.clone()).collect(),
+        }
+    }
+}
+
+fn live_tasks(registration: &Registration) -> impl Iterator<Item = TaskName> {
+    let live = registration.tasks.iter().filter(|task| !task.state.is_terminal());
+    live.map(|it| TaskName { framework_id: it.framework_id.clone(), task_id: it.task_id.clone() })
+}
+
+/// The processes of a registration that are neither on record nor known to be stopping.
+fn unknown_processes(agent: &Agent, registration: &Registration) -> Vec<Process> {
+    let tasks = live_tasks(registration).filter(|name| !agent.tasks.contains_key(name));
+    let stopping: BTreeSet<TaskName> = agent.stopping_tasks().map(|(name, _)| name).collect();
+    let tasks = tasks.filter(|name| !stopping.contains(name)).map(Process::Task);
+    let executors = registration.executors.iter().filter(|it| !agent.executors.contains_key(it));
+    let executors = executors.cloned().map(Process::Executor);
+    tasks.chain(executors.filter(|process| !agent.stopping.contains_key(process))).collect()
+}
+
+/// Unwanted processes of an agent, below `level::HARDENING`: it is asked to end them, and
+/// nothing is written. From that level on such processes are recorded as stopping, and
+/// [`State::instructions`] asks for their end.
+#[must_use]
+pub fn surplus(state: &State, registration: &Registration) -> Vec<Instruction> {
+    if state.defers_release() {
+        return Vec::new();
+    }
+    let is_known = |framework_id: &FrameworkId, task_id: &TaskId| {
+        let task = state.task(framework_id, task_id);
+        let agent = task.and_then(|task| state.agent(&task.agent_id));
+        agent.is_some_and(|agent| agent.checkpoint_id == registration.checkpoint_id)
+    };
+    let agent = state.agent_of(&registration.checkpoint_id);
+    let mut removed = BTreeSet::new();
+    let mut asked = Vec::new();
+    for task in &registration.tasks {
+        let (framework_id, task_id) = (&task.framework_id, &task.task_id);
+        if state.removed_framework(framework_id) {
+            removed.insert(framework_id);
+        } else if !task.state.is_terminal() && !is_known(framework_id, task_id) {
+            asked.push(Instruction::Kill {
+                framework_id: framework_id.clone(),
+                task_id: task_id.clone(),
+                grace: None,
+            });
+        }
+    }
+    let task_ids: BTreeSet<(&FrameworkId, &str)> =
+        registration.tasks.iter().map(|task| (&task.framework_id, task.task_id.as_str())).collect();
+    for name in &registration.executors {
+        let is_listed = agent.is_some_and(|agent| agent.executors.contains_key(name));
+        // A command's executor goes with its task.
+        let is_command = task_ids.contains(&(&name.framework_id, name.executor_id.as_str()));
+        if state.removed_framework(&name.framework_id) {
+            removed.insert(&name.framework_id);
+        } else if !is_listed && !is_command {
+            asked.push(Instruction::ShutDownExecutor(name.clone()));
+        }
+    }
+    asked.extend(removed.into_iter().cloned().map(Instruction::ShutDownFramework));
+    asked
+}
+
+impl State {
+    /// What an agent does not run any longer has ended (spec §7.2): a task that never started
+    /// was dropped, of any other nobody knows how it ended.
+    pub(crate) fn lose(&mut self, now: Moment, agent_id: &AgentId, lost: &Lost) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        for name in &lost.tasks {
+            let task = self.task(&name.framework_id, &name.task_id);
+            let state = match task.map(|task| task.state) {
+                Some(TaskState::Staging) => TaskState::Dropped,
+                Some(_) | None => TaskState::Gone,
+            };
+            let message = "its agent came back without it".to_owned();
+            let why = (StatusReason::Reconciliation, message);
+            effects.extend(self.end_task(name, state, why, now.wall));
+        }
+        for name in &lost.executors {
+            self.remove_executor(agent_id, name);
+        }
+        for process in &lost.stopped {
+            effects.extend(self.confirm_end(agent_id, process));
+        }
+        effects
+    }
+
+    /// Records the processes of a registration that the log does not know, for example those
+    /// launched after the backup that the masters were restored from. The leader asks for their
+    /// end when the session goes live.
+    pub(crate) fn note_unknown_processes(
+        &mut self,
+        agent_id: &AgentId,
+        registration: &Registration,
+    ) {
+        let Some(agent) = self.agent(agent_id).filter(|_| self.defers_release()) else { return };
+        let entry = Stopping { launch: Seq(0), asked_at: Some(self.clock), holds: Vec::new() };
+        let unknown = unknown_processes(agent, registration).into_iter();
+        self.stop_processes(agent_id, unknown.map(|process| (process, entry.clone())).collect());
+    }
+}

@@ -1,0 +1,137 @@
+//! Changes of the members as operations: on record before they begin, so that each leader goes on
+//! with what the last one left, and until long after they ended. Must not know who the members are,
+//! nor judge a change: that is for consensus. Next: `audit.rs`.
+
+use std::fmt;
+
+use resources::id::{LogIndex, MasterId, OperationId, Principal, Term};
+use resources::members::{MemberChange, MembershipError};
+use resources::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::state::command::Response;
+use crate::state::command::limits::{MEMBER_OPERATIONS_MAX, MEMBER_OPERATIONS_PENDING_MAX};
+use crate::state::operations::OperationState;
+use crate::state::{Moment, State};
+
+/// The number of a change, from 1; as an operation's id `members-<number>`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ChangeId(pub u64);
+
+impl fmt::Display for ChangeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "members-{}", self.0)
+    }
+}
+
+impl From<ChangeId> for OperationId {
+    fn from(id: ChangeId) -> Self {
+        Self::parse(id.to_string()).expect("a word and a number")
+    }
+}
+
+/// What came of a change.
+pub type Outcome = Result<(), MembershipError>;
+
+/// A change of the members, from its acceptance until it is forgotten.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberOperation {
+    /// Its name.
+    pub id: ChangeId,
+    /// What it does.
+    pub change: MemberChange,
+    /// Who asked.
+    pub principal: Option<Principal>,
+    /// The leader that accepted it, and its term.
+    pub accepted_by: Option<(MasterId, Term)>,
+    /// The entry that accepted it.
+    pub index: LogIndex,
+    /// Wall time of its acceptance, for display.
+    pub submitted_at: Timestamp,
+    /// Wall time of its end, and which; none while it is pending.
+    pub end: Option<(Timestamp, Outcome)>,
+}
+
+impl MemberOperation {
+    /// Where it stands.
+    pub const fn state(&self) -> OperationState {
+        match self.end {
+            None => OperationState::Pending,
+            Some((_, Ok(()))) => OperationState::Finished,
+            Some((_, Err(_))) => OperationState::Failed,
+        }
+    }
+
+    /// Whether a change that comes right after this one is a repeat of it. Members stay as they
+    /// were left, and leadership does not.
+    fn is_repeated_by(&self, change: &MemberChange) -> bool {
+        let lasts = !matches!(change, MemberChange::TransferLeader { .. });
+        self.change == *change && (lasts || self.end.is_none())
+    }
+}
+
+/// What it does, and why it did not.
+impl fmt::Display for MemberOperation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.end {
+            Some((_, Err(error))) => write!(f, "{}: {error}", self.change),
+            Some((_, Ok(()))) | None => write!(f, "{}", self.change),
+        }
+    }
+}
+
+impl State {
+    /// Changes that are pending or ended lately, oldest first.
+    pub fn member_operations(&self) -> impl DoubleEndedIterator<Item = &MemberOperation> {
+        self.member_operations.values()
+    }
+
+    /// Changes that have not ended, in the order in which they are carried out.
+    pub fn member_operations_pending(&self) -> impl Iterator<Item = &MemberOperation> {
+        self.member_operations().filter(|operation| operation.end.is_none())
+    }
+
+    /// One change, as long as it is on record.
+    pub fn member_operation(&self, id: ChangeId) -> Option<&MemberOperation> {
+        self.member_operations.get(&id)
+    }
+
+    pub(crate) fn begin_member_change(
+        &mut self,
+        now: Moment,
+        principal: Option<&Principal>,
+        change: &MemberChange,
+    ) -> Response {
+        let last = self.member_operations().rfind(|it| it.state() != OperationState::Failed);
+        if let Some(repeated) = last.filter(|last| last.is_repeated_by(change)) {
+            return Response::Changing { change_id: repeated.id };
+        }
+        let is_crowded = self.member_operations_pending().count() >= MEMBER_OPERATIONS_PENDING_MAX;
+        self.member_changes_made += 1;
+        let operation = MemberOperation {
+            id: ChangeId(self.member_changes_made),
+            change: change.clone(),
+            principal: principal.cloned(),
+            accepted_by: self.leader.as_ref().map(|leader| (leader.master_id, leader.term)),
+            index: now.index,
+            submitted_at: now.wall,
+            end: is_crowded.then_some((now.wall, Err(MembershipError::InProgress))),
+        };
+        let oldest = self.member_operations().find(|it| it.end.is_some()).map(|it| it.id);
+        if let Some(id) = oldest.filter(|_| self.member_operations.size() >= MEMBER_OPERATIONS_MAX)
+        {
+            self.member_operations.remove_mut(&id);
+        }
+        let change_id = operation.id;
+        self.member_operations.insert_mut(change_id, operation);
+        Response::Changing { change_id }
+    }
+
+    /// The first word of its end counts.
+    pub(crate) fn end_member_change(&mut self, now: Moment, id: ChangeId, outcome: &Outcome) {
+        if let Some(operation) = self.member_operations.get_mut(&id) {
+            operation.end.get_or_insert_with(|| (now.wall, outcome.clone()));
+        }
+    }
+}

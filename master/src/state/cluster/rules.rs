@@ -1,0 +1,130 @@
+//! What operators rule for the whole cluster: quota and weights of roles, maintenance of machines,
+//! access control lists, owner guards. Each is one command, checked early and again in `apply`.
+//! Must not know how offers follow. Next: `quota.rs`, `weights.rs`, `maintenance.rs`, `acls.rs`.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::acls::AclUpdate;
+use super::maintenance::MaintenanceUpdate;
+use super::quota::QuotaUpdate;
+use super::weights::WeightUpdate;
+use crate::state::command::audit_diff::{Amendment, Lines};
+use crate::state::command::rejection::Rejection;
+use crate::state::command::{Effect, Response, level};
+use crate::state::reservations::owner_guard::GuardUpdate;
+use crate::state::{Moment, State};
+
+/// A rule for the whole cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rule {
+    /// Quota of roles.
+    Quota(QuotaUpdate),
+    /// Weights of roles.
+    Weights(WeightUpdate),
+    /// Maintenance of machines.
+    Maintenance(MaintenanceUpdate),
+    /// Access control lists.
+    Acls(AclUpdate),
+    /// The owner guard of a role.
+    Guard(GuardUpdate),
+}
+
+impl Rule {
+    /// The feature level with which it came.
+    #[must_use]
+    pub const fn needs(&self) -> u32 {
+        match self {
+            Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => level::FIRST,
+            Self::Acls(_) => level::SECURITY,
+            Self::Guard(_) => level::OWNERS,
+        }
+    }
+
+    /// The rules of form alone, which no state can change.
+    ///
+    /// # Errors
+    /// The first one that is broken.
+    pub fn check_form(&self) -> Result<(), Rejection> {
+        match self {
+            Self::Quota(update) => update.check_form(),
+            Self::Weights(_) | Self::Guard(_) => Ok(()),
+            Self::Maintenance(update) => update.check_form(),
+            Self::Acls(update) => update.check_form(),
+        }
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Quota(update) => update.fmt(f),
+            Self::Weights(update) => update.fmt(f),
+            Self::Maintenance(update) => update.fmt(f),
+            Self::Acls(update) => update.fmt(f),
+            Self::Guard(update) => update.fmt(f),
+        }
+    }
+}
+
+impl State {
+    /// The early check of a rule; `apply` repeats it.
+    ///
+    /// # Errors
+    /// What `apply` would answer now.
+    pub fn check_rule(&self, rule: &Rule) -> Result<(), Rejection> {
+        match rule {
+            Rule::Quota(update) => self.check_quota(update),
+            Rule::Weights(_) | Rule::Guard(_) => Ok(()),
+            Rule::Maintenance(update) => self.check_maintenance(update),
+            Rule::Acls(update) => update.check_form(),
+        }
+    }
+
+    pub(crate) fn set_rule(
+        &mut self,
+        now: Moment,
+        rule: &Rule,
+    ) -> Result<(Response, Vec<Effect>), Rejection> {
+        self.check_rule(rule)?;
+        let old = self.in_force(rule);
+        let effects = match rule {
+            Rule::Quota(update) => self.set_quota(update),
+            Rule::Weights(update) => self.set_weights(update),
+            Rule::Maintenance(update) => self.set_maintenance(now, update),
+            Rule::Acls(update) => self.set_acls(update),
+            Rule::Guard(update) => self.set_guard(update),
+        };
+        if self.level() < level::PARTICULARS {
+            return Ok((Response::Ruled, effects));
+        }
+        Ok((Response::Amended(Amendment::between(&old, &self.in_force(rule))), effects))
+    }
+
+    /// What holds of the things that a rule is about, a line for each.
+    fn in_force(&self, rule: &Rule) -> Lines {
+        match rule {
+            Rule::Quota(update) => {
+                let line = |role| Some(format!("quota of {role}: {}", self.quota(role)?));
+                update.configs.iter().map(|config| &config.role).filter_map(line).collect()
+            }
+            Rule::Weights(update) => {
+                let line = |role| Some(format!("weight of {role}: {}", self.weight(role)?));
+                update.weights.keys().filter_map(line).collect()
+            }
+            Rule::Maintenance(_) => {
+                let scheduled = self.maintenance().machines().map(|(machine, time)| {
+                    let length = time.duration_ns.map(|ns| format!(" for {ns} ns"));
+                    format!("{machine} from {} ns{}", time.start_ns, length.unwrap_or_default())
+                });
+                let down = self.maintenance().down.iter().map(|machine| format!("{machine} down"));
+                scheduled.chain(down).collect()
+            }
+            Rule::Acls(_) => self.acls().map(ToString::to_string).into_iter().collect(),
+            Rule::Guard(_) => {
+                self.guarded_roles().iter().map(|role| format!("{role} guarded")).collect()
+            }
+        }
+    }
+}

@@ -1,0 +1,364 @@
+//! Reading a snapshot. Everything is checked, and nothing panics: the bytes may come from a
+//! damaged disk. Next: `../../machine.rs`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use resources::collection::Resources;
+use resources::conversion::{Fold, fold};
+use resources::id::{AgentId, CheckpointId, OperationId, Seq};
+use resources::persistent::PersistentMap;
+use resources::quota::QuotaConfig;
+use resources::resource::Resource;
+use resources::trie::Trie;
+use rmp_serde::Deserializer;
+use rmp_serde::decode::Error::InvalidMarkerRead;
+use serde::Deserialize as _;
+
+use super::frameworks::Books;
+use super::{AgentRow, Corrupt, GoneRow, Head, Row, StoppingRow, VERSION, ownership};
+use crate::state::agents::Agent;
+use crate::state::agents::gc::Forgotten;
+use crate::state::agents::gone::Gone;
+use crate::state::frameworks::tasks::{Executor, Stopping, StoppingTable};
+use crate::state::operations::OperationRecord;
+use crate::state::operations::idempotency::KeyTable;
+use crate::state::operations::transactions::TransactionRecord;
+use crate::state::reservations::ownership::Tenure;
+use crate::state::{LEVEL, State};
+
+/// Rebuilds a state from its chunks.
+///
+/// # Errors
+/// When the bytes are not what [`chunks`] yields.
+pub fn thaw(chunks: impl Iterator<Item = Vec<u8>>) -> Result<State, Corrupt> {
+    let mut reader = Reader::default();
+    for chunk in chunks {
+        reader.take_all(chunk)?;
+    }
+    match reader.said {
+        Some(said) if said + 1 == reader.rows => Ok(reader.state),
+        said => Err(Corrupt::Incomplete { rows: reader.rows, said }),
+    }
+}
+
+#[derive(Default)]
+struct Reader {
+    state: State,
+    rows: u64,
+    said: Option<u64>,
+    open: Option<OpenAgent>,
+    frameworks: Books,
+    gone: Option<(GoneRow, Vec<(Resource, u64)>)>,
+}
+
+/// An agent whose rows are still coming.
+struct OpenAgent {
+    row: AgentRow,
+    confirmed: Vec<(Resource, u64)>,
+    pending: Trie<Seq, Arc<OperationRecord>>,
+    executors: Vec<Arc<Executor>>,
+    tenure: Tenure,
+    stopping: Vec<StoppingRow>,
+}
+
+impl Reader {
+    /// The rows of a chunk, by the decoder that reads log entries: one that could tell where it
+    /// stands would be a second copy of megabytes of code. So a nil marks the end.
+    fn take_all(&mut self, mut chunk: Vec<u8>) -> Result<(), Corrupt> {
+        const NIL: u8 = 0xc0;
+        chunk.push(NIL);
+        let mut decoder = Deserializer::from_read_ref(chunk.as_slice());
+        let mut next = |row| {
+            let decoded = Option::<Row>::deserialize(&mut decoder);
+            decoded.map_err(|error| Corrupt::Undecodable { row, reason: error.to_string() })
+        };
+        while let Some(row) = next(self.rows)? {
+            self.take(row)?;
+        }
+        match <()>::deserialize(&mut decoder) {
+            Err(InvalidMarkerRead(_)) => Ok(()),
+            Ok(()) | Err(_) => Err(Corrupt::OutOfPlace { row: self.rows }),
+        }
+    }
+
+    #[expect(clippy::too_many_lines, reason = "an arm for each kind of row")]
+    fn take(&mut self, row: Row) -> Result<(), Corrupt> {
+        let out_of_place = Corrupt::OutOfPlace { row: self.rows };
+        let is_first = self.rows == 0;
+        self.rows += 1;
+        if is_first != matches!(row, Row::Head(_)) || self.said.is_some() {
+            return Err(out_of_place);
+        }
+        match row {
+            Row::Head(head) => self.head(*head)?,
+            Row::Agent(row) => {
+                self.close()?;
+                let (confirmed, pending, executors, tenure, stopping) = Default::default();
+                let row = *row;
+                self.open =
+                    Some(OpenAgent { row, confirmed, pending, executors, tenure, stopping });
+            }
+            Row::Confirmed { resource, count } => {
+                self.open.as_mut().ok_or(out_of_place)?.confirmed.push((*resource, count));
+            }
+            Row::Pending(record) => {
+                let open = self.open.as_mut().ok_or(out_of_place)?;
+                open.pending.insert(record.seq, Arc::new(*record));
+            }
+            Row::Executor(executor) => {
+                let open = self.open.as_mut().ok_or(out_of_place)?;
+                open.executors.push(Arc::new(*executor));
+            }
+            Row::Tenure(row) => {
+                let taken =
+                    self.open.as_mut().and_then(|open| ownership::take(&mut open.tenure, *row));
+                taken.ok_or(out_of_place)?;
+            }
+            Row::Stopping(row) => self.open.as_mut().ok_or(out_of_place)?.stopping.push(*row),
+            Row::Settled { number, record } => {
+                self.close()?;
+                self.settled(number, *record).ok_or(out_of_place)?;
+            }
+            Row::Transaction(record) => {
+                self.close()?;
+                self.transaction(*record);
+            }
+            Row::Key(entry) => {
+                self.close()?;
+                self.state.keys.has_place_for(&entry).then_some(()).ok_or(out_of_place)?;
+                self.state.keys.insert(*entry);
+            }
+            row @ (Row::Framework(_)
+            | Row::Task(_)
+            | Row::CompletedTask { .. }
+            | Row::Unacknowledged(_)
+            | Row::Tombstone { .. }) => {
+                self.close()?;
+                let is_taken = self.frameworks.take(&mut self.state, row)?;
+                is_taken.then_some(()).ok_or(out_of_place)?;
+            }
+            row @ (Row::Quota(_)
+            | Row::Weight { .. }
+            | Row::Maintenance(_)
+            | Row::Acls(_)
+            | Row::Guarded(_)
+            | Row::Purge(_)
+            | Row::MemberOperation(_)) => {
+                self.close()?;
+                self.rule(row);
+            }
+            Row::Gone(row) => self.gone(*row)?,
+            Row::GoneHeld { resource, count } => {
+                self.gone.as_mut().ok_or(out_of_place)?.1.push((*resource, count));
+            }
+            Row::Forgotten { checkpoint_id, forgotten } => {
+                self.forgotten(checkpoint_id, forgotten)?;
+            }
+            Row::Alarm(alarm) => {
+                self.close()?;
+                self.state.alarms.push_back(alarm);
+            }
+            Row::End { rows } => {
+                self.close()?;
+                self.close_gone();
+                self.frameworks.finish(&mut self.state)?;
+                self.said = Some(rows);
+            }
+        }
+        Ok(())
+    }
+
+    fn gone(&mut self, row: GoneRow) -> Result<(), Corrupt> {
+        self.close()?;
+        self.close_gone();
+        if self.state.gone.contains_key(&row.id) {
+            return Err(twice(row.id));
+        }
+        self.gone = Some((row, Vec::new()));
+        Ok(())
+    }
+
+    fn forgotten(&mut self, id: CheckpointId, forgotten: Forgotten) -> Result<(), Corrupt> {
+        self.close()?;
+        self.close_gone();
+        if self.state.forgotten.contains_key(&id)
+            || self.state.forgotten_ids.contains_key(&forgotten.agent_id)
+        {
+            return Err(twice(forgotten.agent_id));
+        }
+        self.state.keep_forgotten(id, forgotten);
+        Ok(())
+    }
+
+    /// A row of what holds for the whole cluster.
+    fn rule(&mut self, row: Row) {
+        match row {
+            Row::Quota(row) => {
+                let QuotaConfig { role, quota } = *row;
+                self.state.quotas.insert_mut(role, Arc::new(quota));
+            }
+            Row::Weight { role, weight } => self.state.weights.insert_mut(role, weight),
+            Row::Maintenance(mut there) => {
+                there.reindex();
+                self.state.maintenance = Arc::new(*there);
+            }
+            Row::Acls(text) => self.state.acls = Some(text),
+            Row::Guarded(role) => self.state.guarded_roles.insert(role),
+            Row::Purge(purge) => self.state.purges.insert_mut(purge.id, *purge),
+            Row::MemberOperation(it) => self.state.member_operations.insert_mut(it.id, *it),
+            Row::Head(_)
+            | Row::Agent(_)
+            | Row::Confirmed { .. }
+            | Row::Pending(_)
+            | Row::Executor(_)
+            | Row::Tenure(_)
+            | Row::Stopping(_)
+            | Row::Settled { .. }
+            | Row::Transaction(_)
+            | Row::Key(_)
+            | Row::Framework(_)
+            | Row::Task(_)
+            | Row::CompletedTask { .. }
+            | Row::Unacknowledged(_)
+            | Row::Tombstone { .. }
+            | Row::Gone(_)
+            | Row::GoneHeld { .. }
+            | Row::Forgotten { .. }
+            | Row::Alarm(_)
+            | Row::End { .. } => unreachable!("take() hands over no other"),
+        }
+    }
+
+    fn head(&mut self, head: Head) -> Result<(), Corrupt> {
+        if head.version > VERSION || head.level > LEVEL {
+            return Err(Corrupt::TooNew { version: head.version, level: head.level });
+        }
+        let mut keys = KeyTable::default();
+        keys.set_next(head.keys_next);
+        self.state = State {
+            keys,
+            level: head.level,
+            cluster_id: head.cluster_id,
+            incarnation: head.incarnation,
+            is_restored: head.is_restored,
+            clock: head.clock,
+            leader: head.leader,
+            masters: head.masters,
+            agents_made: head.agents_made,
+            settled_next: head.settled_next,
+            frameworks_made: head.frameworks_made,
+            member_changes_made: head.member_changes_made,
+            alarms: VecDeque::new(),
+            ..State::default()
+        };
+        Ok(())
+    }
+
+    /// None when its number is taken.
+    fn settled(&mut self, number: u64, record: OperationRecord) -> Option<()> {
+        if self.state.settled.contains_key(&number) {
+            return None;
+        }
+        let id = record.operation_id.clone();
+        self.state.settled.insert(number, id.clone());
+        if self.state.operations.get(&id).is_none() {
+            self.state.operations.insert(id, Arc::new(record));
+        }
+        Some(())
+    }
+
+    fn transaction(&mut self, mut record: TransactionRecord) {
+        // What is remembered is counted anew: it has to be what is there.
+        let is_known = |id: &&OperationId| self.state.operation(id).is_some();
+        record.remembered = record.operation_ids.iter().filter(is_known).count() as u64;
+        self.state.transactions.insert_mut(record.transaction_id.clone(), Arc::new(record));
+    }
+
+    fn close(&mut self) -> Result<(), Corrupt> {
+        let Some(open) = self.open.take() else { return Ok(()) };
+        let mut agent = open.agent()?;
+        self.state.share_declared(&mut agent);
+        let State { agents, by_checkpoint, .. } = &self.state;
+        if agents.contains_key(&agent.id) || by_checkpoint.contains_key(&agent.checkpoint_id) {
+            return Err(twice(agent.id));
+        }
+        for record in agent.pending.values().filter(|record| !record.is_launch()) {
+            self.state.operations.insert(record.operation_id.clone(), Arc::clone(record));
+        }
+        let (id, checkpoint_id) = (agent.id.clone(), agent.checkpoint_id.clone());
+        self.state.by_checkpoint.insert(checkpoint_id, id.clone());
+        self.state.agents.insert(id, Arc::new(agent));
+        Ok(())
+    }
+}
+
+/// Agents that are gone.
+impl Reader {
+    fn close_gone(&mut self) {
+        let Some((row, held)) = self.gone.take() else { return };
+        let GoneRow { id, checkpoint_id, info, at } = row;
+        let (number, held) = (self.state.gone.size() as u64, Resources::from(held));
+        self.state.keep_gone(Gone { number, agent_id: id, checkpoint_id, info, at, held });
+    }
+}
+
+impl OpenAgent {
+    fn agent(self) -> Result<Agent, Corrupt> {
+        let Self { row, confirmed, pending, executors, tenure, stopping } = self;
+        let agent_id = row.id.clone();
+        let inconsistent = |reason: String| Corrupt::Inconsistent { agent_id, reason };
+        let given = (row.confirmed_seq.0.saturating_add(1)..row.next_seq.0).map(Seq);
+        if !pending.keys().copied().eq(given) {
+            return Err(inconsistent("its orders are not dense".to_owned()));
+        }
+        let open = pending.values().filter(|record| !record.is_settled());
+        let Fold { total, confirmed, failed } =
+            fold(confirmed.into(), open.map(|record| &record.operation));
+        if !failed.is_empty() {
+            return Err(inconsistent(format!("{} orders do not fold", failed.len())));
+        }
+        let mut agent = Agent {
+            id: row.id,
+            checkpoint_id: row.checkpoint_id,
+            principal: row.principal,
+            boot_counter: row.boot_counter,
+            base: Arc::new(row.info.resources.iter().collect()),
+            info: row.info,
+            status: row.status,
+            presence: row.presence,
+            absences: row.absences,
+            activation: row.activation,
+            registered_at: row.registered_at,
+            reregistered_at: row.reregistered_at,
+            confirmed,
+            confirmed_seq: row.confirmed_seq,
+            pending,
+            total,
+            next_seq: row.next_seq,
+            resource_version: row.resource_version,
+            unavailable: row.unavailable,
+            adopts: row.adopts.map(Box::new),
+            tenure: Tenure { safeguards: row.safeguards.into_iter().collect(), ..tenure }.into(),
+            used: Resources::new(),
+            used_by: PersistentMap::default(),
+            tasks: Trie::default(),
+            executors: PersistentMap::default(),
+            stopping: StoppingTable::default(),
+        };
+        for executor in executors {
+            if agent.executors.contains_key(&executor.name()) {
+                return Err(inconsistent("an executor is there twice".to_owned()));
+            }
+            agent.add_executor(executor);
+        }
+        for StoppingRow { process, launch, asked_at, hold } in stopping {
+            agent.add_stopping(process, Stopping { launch, asked_at, holds: Vec::from_iter(hold) });
+        }
+        Ok(agent)
+    }
+}
+
+fn twice(agent_id: AgentId) -> Corrupt {
+    Corrupt::Inconsistent { agent_id, reason: "it or its work directory is there twice".to_owned() }
+}

@@ -1,0 +1,92 @@
+//! What a request has changed, in words, where it is no operation on resources: those name what
+//! they take and make themselves. Changes nothing. Next: `codec.rs`.
+
+use std::collections::BTreeSet;
+
+use resources::id::{AgentId, FrameworkId};
+use resources::resource::Resource;
+use resources::stable::reservation_id;
+use serde::{Deserialize, Serialize};
+
+use super::{CommandKind, level};
+use crate::state::State;
+use crate::state::reservations::safeguards::name_of;
+
+/// What was changed. The digest covers these words: they change with a level alone.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amendment {
+    /// What held, and holds no more.
+    pub before: Vec<String>,
+    /// What holds in its place.
+    pub after: Vec<String>,
+}
+
+/// What holds of some things, a line for each.
+pub(crate) type Lines = BTreeSet<String>;
+
+impl Amendment {
+    pub(crate) fn between(old: &Lines, new: &Lines) -> Self {
+        let (before, after) = (old.difference(new), new.difference(old));
+        Self { before: before.cloned().collect(), after: after.cloned().collect() }
+    }
+}
+
+impl State {
+    /// What holds of the things that an operator's command is about; none where it says that
+    /// itself, or nobody asks.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a further one needs a level of its own")]
+    pub(crate) fn concerned(&self, kind: &CommandKind) -> Option<Lines> {
+        if self.level() < level::AMENDMENTS {
+            return None;
+        }
+        Some(match kind {
+            CommandKind::Deactivate { agent_id }
+            | CommandKind::Reactivate { agent_id }
+            | CommandKind::Drain { agent_id, .. }
+            | CommandKind::MarkGone { agent_id } => [self.agent_line(agent_id)].into(),
+            CommandKind::Safeguard { agent_id, volumes, .. } => {
+                volumes.iter().filter_map(|volume| self.volume_line(agent_id, volume)).collect()
+            }
+            CommandKind::Renew { agent_id, resources } => {
+                resources.iter().filter_map(|held| self.lease_line(agent_id, held)).collect()
+            }
+            CommandKind::RemoveFramework { framework_id, witness: None } => {
+                [self.framework_line(framework_id)].into()
+            }
+            _ => return None,
+        })
+    }
+
+    /// What that command has made of them.
+    pub(crate) fn amended(&self, old: &Lines, kind: &CommandKind) -> Amendment {
+        Amendment::between(old, &self.concerned(kind).unwrap_or_default())
+    }
+
+    fn agent_line(&self, id: &AgentId) -> String {
+        match self.agent(id) {
+            Some(agent) => format!("agent {id}: {}", agent.activation),
+            None => format!("agent {id}: GONE"),
+        }
+    }
+
+    fn volume_line(&self, agent_id: &AgentId, volume: &Resource) -> Option<String> {
+        let (role, id) = name_of(volume)?;
+        Some(match self.agent(agent_id)?.safeguard(volume) {
+            Some(safeguard) => format!("volume {role}/{id}: {}", safeguard.kind()),
+            None => format!("volume {role}/{id}: unguarded"),
+        })
+    }
+
+    fn lease_line(&self, agent_id: &AgentId, held: &Resource) -> Option<String> {
+        let lease = self.agent(agent_id)?.lease(&held.reservations)?;
+        let id = reservation_id(agent_id, &held.reservations);
+        Some(format!("reservation {id}: {} s left", lease.until.since(self.clock).as_secs()))
+    }
+
+    fn framework_line(&self, id: &FrameworkId) -> String {
+        match self.framework(id) {
+            Some(framework) => format!("framework {id}: live, tasks {}", framework.tasks.len()),
+            None => format!("framework {id}: removed"),
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! What a refusal tells its reader, as short texts: what it is about, what was wanted and is
+//! there, what stands in the way, and the next step. One line for each kind, so that no refusal
+//! is without help. Must not decide anything. Next: `help/refusals.rs`.
+
+mod refusals;
+
+use resources::id::{AgentId, OperationId};
+use resources::resource::Resource;
+use resources::value::Scalar;
+
+use super::{Rejection, TaskName};
+use crate::state::command::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
+use crate::state::reservations::safeguards::Guard;
+
+impl Rejection {
+    /// What it is about: `agent c-S0`, `volume ads/v1 on agent c-S0`, `operation 2-1`.
+    #[must_use]
+    pub fn object(&self) -> String {
+        match self.root() {
+            Self::VolumeExists { agent_id, role, volume_id, .. } => {
+                format!("volume {role}/{volume_id} on agent {agent_id}")
+            }
+            Self::VolumesNotFound { agent_id, volumes, .. }
+            | Self::VolumesInUse { agent_id, volumes, .. }
+            | Self::VolumesGuarded { agent_id, volumes, .. } => {
+                format!("{} on agent {agent_id}", names(volumes).join(", "))
+            }
+            Self::Framework { framework_id, .. } => format!("framework {framework_id}"),
+            Self::Quota { role, .. } => format!("quota of role {role}"),
+            Self::Maintenance { refusal } => refusal.object(),
+            Self::SharesRemain { agent_id, volume, .. } => {
+                format!("{} on agent {agent_id}", name(volume))
+            }
+            Self::DuplicateOperation { operation_id } => format!("operation {operation_id}"),
+            Self::KeyReused { key, .. } => format!("key {key}"),
+            Self::KeyTableFull { quota, .. } => quota.to_string(),
+            Self::TooLarge { .. } => "command".to_owned(),
+            Self::TransactionSize { .. } => "transaction".to_owned(),
+            Self::ClusterFormed { cluster_id } => format!("cluster {cluster_id}"),
+            Self::Registration(_) => "registration".to_owned(),
+            Self::Fault { index, .. } => format!("log entry {index}"),
+            Self::UnknownAgent { agent_id }
+            | Self::Invalid { agent_id, .. }
+            | Self::Insufficient { agent_id, .. }
+            | Self::Overloaded { agent_id, .. }
+            | Self::Regressed { agent_id, .. }
+            | Self::Diverged { agent_id }
+            | Self::VersionMoved { agent_id, .. }
+            | Self::Activation { agent_id, .. }
+            | Self::Reconcile { agent_id, .. }
+            | Self::NeverGiven { agent_id, .. } => format!("agent {agent_id}"),
+            Self::Member { position, .. } => format!("operation {position} of the transaction"),
+        }
+    }
+
+    /// What was wanted, each with its number.
+    #[must_use]
+    pub fn wanted(&self) -> Vec<String> {
+        match self.root() {
+            Self::UnknownAgent { agent_id } => vec![format!("agent {agent_id}")],
+            Self::Invalid { operation, .. } => vec![format!("a valid {operation}")],
+            Self::VolumeExists { volume_id, .. } => vec![format!("1 new volume {volume_id}")],
+            Self::VolumesNotFound { volumes, .. } => texts(volumes),
+            Self::Insufficient { wanted, .. } => texts(wanted),
+            Self::SharesRemain { .. } => vec!["0 further shares".to_owned()],
+            Self::VolumesInUse { .. } => vec!["0 tasks that use it".to_owned()],
+            Self::VolumesGuarded { guard, .. } => vec![format!("a volume that is not {guard}")],
+            Self::Framework { refusal, .. } => vec![refusal.wanted().to_owned()],
+            Self::Quota { refusal, .. } => vec![refusal.wanted()],
+            Self::Activation { refusal, .. } => vec![refusal.wanted().to_owned()],
+            Self::Reconcile { .. } => vec!["one choice for each object that differs".to_owned()],
+            Self::Maintenance { refusal } => vec![refusal.wanted()],
+            Self::Overloaded { pending, .. } => {
+                vec![format!("{} unconfirmed orders", pending.saturating_add(1))]
+            }
+            Self::Regressed { confirmed_seq, .. } => vec![format!("order {confirmed_seq}")],
+            Self::Diverged { .. } => vec!["the resources of the log".to_owned()],
+            Self::VersionMoved { wanted, .. } => vec![format!("version {wanted}")],
+            Self::DuplicateOperation { operation_id } => {
+                vec![format!("1 new operation {operation_id}")]
+            }
+            Self::KeyReused { key, .. } => vec![format!("the first command of key {key}")],
+            Self::KeyTableFull { keys, .. } => vec![format!("{} keys", keys.saturating_add(1))],
+            Self::TooLarge { bytes, .. } => vec![format!("{bytes} bytes")],
+            Self::TransactionSize { operations } => vec![format!("{operations} operations")],
+            Self::ClusterFormed { .. } => vec!["a cluster without an id".to_owned()],
+            Self::NeverGiven { upto, .. } => vec![format!("order {upto}")],
+            Self::Registration(refusal) => refusal.wanted().into_iter().collect(),
+            Self::Fault { .. } | Self::Member { .. } => Vec::new(),
+        }
+    }
+
+    /// What is there instead, each with its number. Empty means nothing.
+    #[must_use]
+    pub fn available(&self) -> Vec<String> {
+        match self.root() {
+            Self::VolumeExists { existing, .. } => vec![existing.to_string()],
+            Self::VolumesNotFound { available, .. } | Self::Insufficient { available, .. } => {
+                texts(available)
+            }
+            Self::SharesRemain { shares, .. } => vec![format!("{shares} further shares")],
+            Self::VolumesInUse { tasks, .. } => {
+                vec![format!("{} tasks that use it", tasks.len().max(1))]
+            }
+            Self::VolumesGuarded { guard, .. } => vec![format!("one that is {guard}")],
+            Self::Overloaded { .. } => vec![format!("{PENDING_ORDERS_MAX} unconfirmed orders")],
+            Self::Regressed { applied_seq, .. } => vec![format!("order {applied_seq}")],
+            Self::VersionMoved { found, .. } => vec![format!("version {found}")],
+            Self::KeyReused { index, .. } => vec![format!("the command at index {index}")],
+            Self::KeyTableFull { keys_max, bytes_max, .. } => {
+                vec![format!("{keys_max} keys"), format!("{bytes_max} bytes")]
+            }
+            Self::TooLarge { bytes_max, .. } => vec![format!("{bytes_max} bytes")],
+            Self::TransactionSize { .. } => {
+                vec![format!("{TRANSACTION_OPERATIONS_MAX} operations")]
+            }
+            Self::ClusterFormed { cluster_id } => vec![format!("cluster {cluster_id}")],
+            Self::NeverGiven { given, .. } => vec![format!("order {given}")],
+            Self::Registration(refusal) => refusal.available().into_iter().collect(),
+            Self::Quota { refusal, .. } => refusal.available().into_iter().collect(),
+            Self::Activation { refusal, .. } => vec![format!("an agent that {refusal}")],
+            Self::Reconcile { refusal, .. } => vec![refusal.to_string()],
+            Self::UnknownAgent { .. }
+            | Self::Framework { .. }
+            | Self::Maintenance { .. }
+            | Self::Invalid { .. }
+            | Self::Diverged { .. }
+            | Self::DuplicateOperation { .. }
+            | Self::Member { .. }
+            | Self::Fault { .. } => Vec::new(),
+        }
+    }
+
+    /// What stands in the way: ids of operations, names of volumes and of tasks.
+    #[must_use]
+    pub fn blocked_by(&self) -> Vec<String> {
+        match self.root() {
+            Self::VolumeExists { existing, .. } => vec![name(existing)],
+            Self::Insufficient { blocked_by, volumes, tasks, .. } => {
+                let objects = blocked_by.iter().map(operation).chain(names(volumes));
+                objects.chain(tasks.iter().map(task)).collect()
+            }
+            Self::VolumesInUse { tasks, .. } => tasks.iter().map(task).collect(),
+            Self::VolumesGuarded { volumes, .. } => names(volumes),
+            Self::Framework { framework_id, .. } => vec![format!("framework {framework_id}")],
+            Self::Quota { role, .. } => vec![format!("role {role}")],
+            Self::Maintenance { refusal } => vec![refusal.object()],
+            Self::SharesRemain { volume, .. } => vec![name(volume)],
+            Self::DuplicateOperation { operation_id } => vec![format!("operation {operation_id}")],
+            Self::KeyReused { index, .. } => vec![format!("log entry {index}")],
+            Self::Overloaded { agent_id, .. }
+            | Self::Regressed { agent_id, .. }
+            | Self::Diverged { agent_id }
+            | Self::Activation { agent_id, .. }
+            | Self::Reconcile { agent_id, .. }
+            | Self::VersionMoved { agent_id, .. } => vec![format!("agent {agent_id}")],
+            Self::UnknownAgent { .. }
+            | Self::Invalid { .. }
+            | Self::VolumesNotFound { .. }
+            | Self::KeyTableFull { .. }
+            | Self::TooLarge { .. }
+            | Self::TransactionSize { .. }
+            | Self::Member { .. }
+            | Self::ClusterFormed { .. }
+            | Self::NeverGiven { .. }
+            | Self::Registration(_)
+            | Self::Fault { .. } => Vec::new(),
+        }
+    }
+
+    /// The next step, in one sentence.
+    #[must_use]
+    pub fn hint(&self) -> String {
+        if let Some(hint) = self.more_disk() {
+            return hint;
+        }
+        let text = match self.root() {
+            Self::UnknownAgent { .. } => "List the agents and use the id of one that is registered",
+            Self::Invalid { .. } => "Correct the request; nothing was done",
+            Self::VolumeExists { .. } => "Use the volume that is there, or choose another id",
+            Self::VolumesNotFound { available, .. } if !available.is_empty() => {
+                "Name the volume as it is listed, with its size and its reservations"
+            }
+            Self::VolumesNotFound { .. } => "List the volumes of the agent; it may be gone already",
+            Self::Insufficient { wanted, volumes, .. }
+                if wanted.iter().any(Resource::is_indivisible) && !volumes.is_empty() =>
+            {
+                "Use the volume that takes up this disk, or choose another disk"
+            }
+            Self::Insufficient { wanted, available, .. }
+                if wanted.iter().any(Resource::is_indivisible) && !available.is_empty() =>
+            {
+                "Name it as it is listed, as a whole: it cannot be divided"
+            }
+            Self::Insufficient { tasks, .. } if !tasks.is_empty() => {
+                "Wait until the tasks in the way have ended, or end them"
+            }
+            Self::VolumesInUse { .. } => "Wait until the tasks that use it have ended, or end them",
+            Self::VolumesGuarded { guard: Guard::Protected, .. } => {
+                "Take the protection away first, with `holdfast volume unprotect`"
+            }
+            Self::VolumesGuarded { guard: Guard::Trashed, .. } => {
+                "Take it out of the trash first, with `holdfast volume restore`"
+            }
+            Self::Framework { refusal, .. } => refusal.hint(),
+            Self::Quota { refusal, .. } => refusal.hint(),
+            Self::Activation { refusal, .. } => refusal.hint(),
+            Self::Reconcile { refusal, .. } => refusal.hint(),
+            Self::Maintenance { refusal } => refusal.hint(),
+            Self::Insufficient { blocked_by, .. } if !blocked_by.is_empty() => {
+                "Ask for less, or wait for the operations in the way and try again if one fails"
+            }
+            Self::Insufficient { available, .. } if available.is_empty() => {
+                "Check role, principal and labels of the reservation: nothing there matches them"
+            }
+            Self::Insufficient { .. } => "Ask for no more than what is available",
+            Self::SharesRemain { .. } => "Wait until the other shares are given back",
+            Self::Overloaded { .. } => "Try again when the agent has confirmed some of its orders",
+            Self::Regressed { .. } | Self::Diverged { .. } => {
+                "Look at the agent, then settle it with `holdfast agent reconcile`"
+            }
+            Self::VersionMoved { .. } => {
+                "Read the agent again and repeat the call with its present version"
+            }
+            Self::DuplicateOperation { .. } => "Ask for the operation that bears this id",
+            Self::KeyReused { .. } => "Use a new key for a new command",
+            Self::KeyTableFull { .. } => {
+                "Try again later, and make fewer keyed calls a second: old keys expire"
+            }
+            Self::TooLarge { .. } => "Split the request",
+            Self::TransactionSize { .. } => "Split the transaction",
+            Self::ClusterFormed { .. } => "Nothing is to be done",
+            Self::NeverGiven { .. } => "Look at the alarms: the masters may have lost data",
+            Self::Registration(refusal) => refusal.hint(),
+            Self::Fault { .. } => "Look at the alarms and report this as a defect",
+            Self::Member { .. } => "Correct the operation that is named",
+        };
+        text.to_owned()
+    }
+
+    /// The hint for a reservation with too little disk. A rejection does not name its operation,
+    /// so the text has to fit CREATE and GROW_VOLUME as well as UNRESERVE.
+    fn more_disk(&self) -> Option<String> {
+        let Self::Insufficient { agent_id, wanted, available, volumes, tasks, .. } = self.root()
+        else {
+            return None;
+        };
+        let is_plain_disk = |it: &&Resource| {
+            it.name == "disk"
+                && it.is_reserved()
+                && it.volume_id().is_none()
+                && !it.is_indivisible()
+        };
+        let disk = wanted.iter().find(is_plain_disk)?;
+        let is_like = |it: &&Resource| {
+            is_plain_disk(it)
+                && it.reservations == disk.reservations
+                && it.disk_source() == disk.disk_source()
+        };
+        let free = available.iter().find(is_like);
+        if volumes.is_empty() && (free.is_none() || !tasks.is_empty()) {
+            return None;
+        }
+        let missing = free.map_or(disk.value.clone(), |free| disk.value.subtract(&free.value));
+        let command =
+            missing.as_scalar().and_then(|amount| reserve_command(agent_id, disk, amount));
+        let command = command.map(|command| format!(" with `{command}`")).unwrap_or_default();
+        Some(format!(
+            "Reserve more disk{command} if this is for a volume; otherwise ask only for what is \
+             available"
+        ))
+    }
+}
+
+/// The command that adds to a reservation of disk. It cannot make a static or refined one, or
+/// name a disk source; and a label that a shell would misread gets no command either.
+fn reserve_command(agent_id: &AgentId, disk: &Resource, amount: Scalar) -> Option<String> {
+    let [reservation] = &disk.reservations[..] else { return None };
+    let role = reservation.role.as_str();
+    let mut command = format!("holdfast reservation create --agent {agent_id} --role {role}");
+    let mut words = vec![role];
+    for label in reservation.labels.as_slice() {
+        let (key, value) = (&*label.key, label.value.as_deref()?);
+        command = format!("{command} --label {key}={value}");
+        words.extend([key, value]);
+    }
+    let is_safe = words.concat().chars().all(|c| c.is_alphanumeric() || "._/-".contains(c));
+    let is_possible = disk.is_dynamically_reserved() && disk.disk_source().is_none();
+    (is_safe && is_possible).then(|| format!("{command} --resources disk:{amount}"))
+}
+
+/// `operation 2-1`; an earlier operation of the same request has no id, but a place there.
+fn operation(id: &OperationId) -> String {
+    let is_place = id.as_str().contains('[');
+    if is_place { id.to_string() } else { format!("operation {id}") }
+}
+
+fn task(name: &TaskName) -> String {
+    format!("task {name}")
+}
+
+/// `volume ads/v1`, or the resource as it is when it is no volume.
+fn name(resource: &Resource) -> String {
+    match resource.reservation_role().zip(resource.volume_id()) {
+        Some((role, id)) => format!("volume {role}/{id}"),
+        None => resource.to_string(),
+    }
+}
+
+fn names(resources: &[Resource]) -> Vec<String> {
+    resources.iter().map(name).collect()
+}
+
+fn texts(resources: &[Resource]) -> Vec<String> {
+    resources.iter().map(ToString::to_string).collect()
+}

@@ -1,0 +1,170 @@
+//! The beginning and the end of tasks and executors, in the books of their framework and of
+//! their agent at once: both always list the same. Next: `updates.rs`.
+
+use std::sync::Arc;
+
+use resources::id::AgentId;
+use resources::task::{ExecutorName, StatusReason, TaskState};
+use resources::time::Timestamp;
+
+use super::{Executor, Task, TaskName, TaskRow, said_by_master};
+use crate::state::State;
+use crate::state::agents::Agent;
+use crate::state::command::{Change, Effect, Notice};
+use crate::state::frameworks::Framework;
+
+impl Framework {
+    /// Takes a new task into its books. Tasks with like names are mostly of one kind, which is
+    /// then kept once.
+    pub(crate) fn add_task(&mut self, row: TaskRow) -> Arc<Task> {
+        let mut task = Task::from(row);
+        if let Some(sibling) = self.tasks.near(&task.task_id) {
+            task.share_with(sibling);
+        }
+        self.arrive(&task.agent_id);
+        self.unreachable_tasks += usize::from(task.is_unreachable());
+        let task = Arc::new(task);
+        self.tasks.insert(task.task_id.clone(), Arc::clone(&task));
+        task
+    }
+    /// One more task or executor of it is on this agent.
+    pub(crate) fn arrive(&mut self, agent_id: &AgentId) {
+        let count = self.agents.get(agent_id).copied().unwrap_or_default();
+        self.agents.insert(agent_id.clone(), count + 1);
+    }
+    fn leave(&mut self, agent_id: &AgentId) {
+        match self.agents.get_mut(agent_id) {
+            Some(count) if *count > 1 => *count -= 1,
+            Some(_) | None => {
+                self.agents.remove(agent_id);
+            }
+        }
+    }
+}
+
+impl Agent {
+    /// Takes a new task into its books; one that has ended uses nothing.
+    pub(crate) fn add_task(&mut self, task: &Task) {
+        self.tasks.insert(task.full_name(), task.launch);
+        if !task.is_ended() {
+            self.occupy((&task.framework_id, &task.role), &task.resources);
+        }
+    }
+    /// Takes a new executor into its books.
+    pub(crate) fn add_executor(&mut self, executor: Arc<Executor>) {
+        self.occupy((&executor.framework_id, &executor.role), &executor.info.resources);
+        self.executors.insert_mut(executor.name(), executor);
+    }
+}
+
+impl State {
+    /// Changes a task. Once it has ended its resources are free, whoever knows of it already.
+    /// Gives the change to tell of, and whether its agent has more that is free.
+    pub(crate) fn change_task(
+        &mut self,
+        name: &TaskName,
+        change: impl FnOnce(&mut Task),
+    ) -> Option<Vec<Effect>> {
+        let framework = Arc::make_mut(self.frameworks.get_mut(&name.framework_id)?);
+        let slot = framework.tasks.get_mut(&name.task_id)?;
+        let task = Arc::make_mut(slot);
+        let before = task.state;
+        framework.unreachable_tasks -= usize::from(task.is_unreachable());
+        change(task);
+        framework.unreachable_tasks += usize::from(task.is_unreachable());
+        let (task, mut effects) = (Arc::clone(slot), Vec::new());
+        if task.state != before {
+            effects.push(Effect::Change(Change::TaskMoved(Arc::clone(&task))));
+        }
+        if task.is_ended() && !before.is_terminal() {
+            if let Some(agent) = self.agent_mut(&task.agent_id) {
+                agent.vacate((&task.framework_id, &task.role), &task.resources);
+            }
+            if task.executor_id.is_some() {
+                effects.extend(self.stop_idle_executor(&task.agent_id, &task.executor_name()));
+            }
+            effects.push(Effect::CapacityChanged(task.agent_id.clone()));
+        }
+        Some(effects)
+    }
+
+    /// The end of a task, by the masters' own judgement: its framework is told once, and the
+    /// task is forgotten, because nobody will acknowledge it.
+    pub(crate) fn end_task(
+        &mut self,
+        name: &TaskName,
+        state: TaskState,
+        (reason, message): (StatusReason, String),
+        wall: Timestamp,
+    ) -> Vec<Effect> {
+        let Some(framework) = self.framework(&name.framework_id) else { return Vec::new() };
+        let Some(task) = framework.tasks.get(&name.task_id) else { return Vec::new() };
+        let mut status = if task.is_ended() {
+            // Its agent has said how it ended and knows no more of it.
+            task.current_status(wall)
+        } else {
+            let state = framework.lost_as(state);
+            said_by_master((name.task_id.clone(), state), (reason, message), wall)
+        };
+        status.agent_id = Some(task.agent_id.clone());
+        status.executor_id.clone_from(&task.executor_id);
+        let changed = self.change_task(name, |task| {
+            if !task.is_ended() {
+                task.state = status.state;
+            }
+            task.tell(&status);
+        });
+        let mut effects = changed.unwrap_or_default();
+        effects.push(Effect::Tell(name.framework_id.clone(), Box::new(Notice::Task(status))));
+        self.forget_task(name);
+        effects
+    }
+
+    /// A task that has ended goes to its framework's completed ones.
+    pub(super) fn forget_task(&mut self, name: &TaskName) {
+        let Some(framework) = self.frameworks.get_mut(&name.framework_id).map(Arc::make_mut) else {
+            return;
+        };
+        let Some(task) = framework.tasks.get(&name.task_id).cloned() else { return };
+        framework.tasks.remove(&name.task_id);
+        framework.unreachable_tasks -= usize::from(task.is_unreachable());
+        framework.leave(&task.agent_id);
+        framework.complete(Arc::clone(&task));
+        if let Some(agent) = self.agent_mut(&task.agent_id) {
+            agent.tasks.remove(name);
+        }
+    }
+
+    /// An executor has ended: what it used itself is free. Says whether it was known.
+    pub(crate) fn remove_executor(&mut self, agent_id: &AgentId, name: &ExecutorName) -> bool {
+        let Some(agent) = self.agent_mut(agent_id) else { return false };
+        let Some(executor) = agent.executors.get(name).cloned() else { return false };
+        agent.executors.remove_mut(name);
+        agent.vacate((&executor.framework_id, &executor.role), &executor.info.resources);
+        if let Some(framework) = self.frameworks.get_mut(&name.framework_id) {
+            Arc::make_mut(framework).leave(agent_id);
+        }
+        true
+    }
+
+    /// An agent goes on under another id, and with it what runs there.
+    pub(crate) fn move_tasks(&mut self, agent: &Agent, old: &AgentId, new: &AgentId) {
+        let move_one = |framework: &mut Framework| {
+            framework.leave(old);
+            framework.arrive(new);
+        };
+        for name in agent.tasks.keys() {
+            let Some(framework) = self.frameworks.get_mut(&name.framework_id) else { continue };
+            let framework = Arc::make_mut(framework);
+            move_one(framework);
+            if let Some(task) = framework.tasks.get_mut(&name.task_id) {
+                Arc::make_mut(task).move_to(new.clone());
+            }
+        }
+        for name in agent.executors.keys() {
+            if let Some(framework) = self.frameworks.get_mut(&name.framework_id) {
+                move_one(Arc::make_mut(framework));
+            }
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Processes that the master has given up, or never knew, and whose end their agent has not
+//! confirmed yet. Their resources stay in use, so no volume or port has two users at once. This
+//! file holds an agent's table of them; `release.rs` decides when entries come and go.
+
+use std::fmt;
+use std::sync::Arc;
+
+use resources::collection::Resources;
+use resources::id::{FrameworkId, Seq, TaskId};
+use resources::message::Instruction;
+use resources::resource::Resource;
+use resources::role::Role;
+use resources::task::ExecutorName;
+use resources::time::Timestamp;
+use resources::trie::{Trie, TrieKey};
+use serde::{Deserialize, Serialize};
+
+use super::TaskName;
+use crate::state::agents::Agent;
+
+/// A process, named by the message with which its agent confirms its end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Process {
+    /// A command, or a task whose executor is unknown. It ends with a terminal status.
+    Task(TaskName),
+    /// An executor with all its tasks. It ends with its exit.
+    Executor(ExecutorName),
+}
+
+/// Ordered by framework first. No id contains a zero byte.
+impl TrieKey for Process {
+    type Bytes<'a> = Vec<u8>;
+    fn bytes(&self) -> Vec<u8> {
+        let (kind, id) = match self {
+            Self::Task(name) => (b"t", name.task_id.as_str()),
+            Self::Executor(name) => (b"e", name.executor_id.as_str()),
+        };
+        [self.framework_id().as_str().as_bytes(), kind.as_slice(), id.as_bytes()].join(&0)
+    }
+}
+
+impl Process {
+    pub(crate) const fn framework_id(&self) -> &FrameworkId {
+        match self {
+            Self::Task(name) => &name.framework_id,
+            Self::Executor(name) => &name.framework_id,
+        }
+    }
+
+    /// The instruction that ends it. Unlike `ShutDownFramework`, both kinds make an agent of any
+    /// version report the end.
+    pub(super) fn stop(&self) -> Instruction {
+        match self.clone() {
+            Self::Task(TaskName { framework_id, task_id }) => {
+                Instruction::Kill { framework_id, task_id, grace: None }
+            }
+            Self::Executor(name) => Instruction::ShutDownExecutor(name),
+        }
+    }
+}
+
+impl fmt::Display for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Task(name) => write!(f, "task {name}"),
+            Self::Executor(name) => write!(f, "executor {name}"),
+        }
+    }
+}
+
+/// A process whose end is awaited.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stopping {
+    /// The order that started it; zero if that is unknown.
+    pub launch: Seq,
+    /// Cluster time at which it was asked to end. `None` for a custom executor that still runs
+    /// other tasks.
+    pub asked_at: Option<Timestamp>,
+    /// Empty for a process that the log does not know: it may use anything.
+    pub holds: Vec<Hold>,
+}
+
+/// The resources of one task, or an executor's own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hold {
+    /// `None` for an executor's own resources.
+    pub task_id: Option<TaskId>,
+    /// The order that allocated them.
+    pub launch: Seq,
+    /// The role that they are allocated to.
+    pub role: Role,
+    /// In unallocated form.
+    pub resources: Arc<[Resource]>,
+}
+
+/// The stopping processes of an agent. It takes one word while it is empty, as it nearly always is.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StoppingTable(Option<Box<Trie<Process, Arc<Stopping>>>>);
+
+impl StoppingTable {
+    /// Whether no process is stopping.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+    /// All entries, ordered by framework.
+    pub fn iter(&self) -> impl Iterator<Item = (&Process, &Stopping)> {
+        self.0.iter().flat_map(|table| table.iter()).map(|(process, entry)| (process, &**entry))
+    }
+    fn values(&self) -> impl Iterator<Item = &Stopping> {
+        self.iter().map(|(_, entry)| entry)
+    }
+    pub(crate) fn get(&self, process: &Process) -> Option<&Stopping> {
+        self.0.as_ref()?.get(process).map(Arc::as_ref)
+    }
+    pub(crate) fn contains_key(&self, process: &Process) -> bool {
+        self.get(process).is_some()
+    }
+    pub(super) fn get_mut(&mut self, process: &Process) -> Option<&mut Stopping> {
+        self.0.as_mut()?.get_mut(process).map(Arc::make_mut)
+    }
+    fn remove(&mut self, process: &Process) -> Option<Stopping> {
+        let table = self.0.as_mut()?;
+        let entry = Arc::clone(table.get(process)?);
+        table.remove(process);
+        if table.is_empty() {
+            self.0 = None;
+        }
+        Some(Arc::unwrap_or_clone(entry))
+    }
+}
+
+impl Agent {
+    /// Whether a process runs here whose resources the log does not know.
+    #[must_use]
+    pub fn has_unknown_processes(&self) -> bool {
+        self.stopping.values().any(|entry| entry.holds.is_empty())
+    }
+
+    /// All volumes and ports while such a process runs, and otherwise nothing.
+    pub(crate) fn possibly_used(&self) -> Resources {
+        if !self.has_unknown_processes() {
+            return Resources::new();
+        }
+        self.total.filter(|resource| resource.is_persistent_volume() || resource.name == "ports")
+    }
+
+    /// Cluster time of the oldest unanswered request to end a process.
+    #[must_use]
+    pub fn stopping_since(&self) -> Option<Timestamp> {
+        self.stopping.values().filter_map(|entry| entry.asked_at).min()
+    }
+
+    /// Whether this process was asked to end and has not.
+    pub(crate) fn is_stopping(&self, process: &Process) -> bool {
+        self.stopping.get(process).is_some_and(|entry| entry.asked_at.is_some())
+    }
+
+    /// Whether the end of any process of this framework is awaited.
+    pub(super) fn has_stopping_of(&self, id: &FrameworkId) -> bool {
+        let prefix = [id.as_str().as_bytes(), &[0]].concat();
+        self.stopping.0.as_ref().is_some_and(|table| table.starting_with(&prefix).next().is_some())
+    }
+
+    /// The tasks of all stopping processes, each with its resources if they are known.
+    pub(crate) fn stopping_tasks(&self) -> impl Iterator<Item = (TaskName, Option<&[Resource]>)> {
+        self.stopping.iter().flat_map(|(process, entry)| {
+            let unknown = match process {
+                Process::Task(name) if entry.holds.is_empty() => Some((name.clone(), None)),
+                Process::Task(_) | Process::Executor(_) => None,
+            };
+            let known = entry.holds.iter().filter_map(move |hold| {
+                let (framework_id, task_id) =
+                    (process.framework_id().clone(), hold.task_id.clone()?);
+                Some((TaskName { framework_id, task_id }, Some(&*hold.resources)))
+            });
+            unknown.into_iter().chain(known)
+        })
+    }
+
+    /// Adds an entry, or extends the one that the process has. Its resources are in use from now
+    /// on, so the caller has vacated them before.
+    pub(crate) fn add_stopping(&mut self, process: Process, entry: Stopping) {
+        for hold in &entry.holds {
+            self.occupy((process.framework_id(), &hold.role), &hold.resources);
+        }
+        match self.stopping.get_mut(&process) {
+            Some(known) => {
+                known.asked_at = known.asked_at.or(entry.asked_at);
+                known.holds.extend(entry.holds);
+            }
+            None => self.stopping.0.get_or_insert_default().insert(process, Arc::new(entry)),
+        }
+    }
+
+    /// Removes an entry and frees its resources.
+    pub(super) fn remove_stopping(&mut self, process: &Process) -> Option<Stopping> {
+        let entry = self.stopping.remove(process)?;
+        for hold in &entry.holds {
+            self.vacate((process.framework_id(), &hold.role), &hold.resources);
+        }
+        Some(entry)
+    }
+}

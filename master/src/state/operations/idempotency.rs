@@ -1,0 +1,454 @@
+//! Idempotency keys: the command and the response of each key. A key is kept for an hour of cluster
+//! time, or for five minutes when the table is crowded; the oldest always goes first.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use resources::id::{LogIndex, Principal};
+use resources::persistent::PersistentMap;
+use resources::time::Timestamp;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::state::Moment;
+use crate::state::codec::{digest, encoded_bytes};
+use crate::state::command::rejection::Rejection;
+use crate::state::command::{Command, CommandKind, Response, level, limits};
+
+/// A caller's own name for a command, so that a repeat is answered and not executed again. 1 to
+/// [`limits::KEY_BYTES_MAX`] bytes without control characters, scoped to the principal.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct IdempotencyKey(String);
+
+/// Why a text is no key.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum InvalidKey {
+    /// It is the empty text.
+    #[error("idempotency key is empty")]
+    Empty,
+    /// It is too long.
+    #[error("idempotency key has {bytes} bytes, more than {}", limits::KEY_BYTES_MAX)]
+    TooLong {
+        /// Its length.
+        bytes: usize,
+    },
+    /// It holds a control character.
+    #[error("idempotency key holds the control character {character:?}")]
+    Character {
+        /// The first one.
+        character: char,
+    },
+}
+
+impl IdempotencyKey {
+    /// Checks the form of a key.
+    ///
+    /// # Errors
+    /// Says what is wrong with the text.
+    pub fn parse(text: impl Into<String>) -> Result<Self, InvalidKey> {
+        let text = text.into();
+        if text.is_empty() {
+            return Err(InvalidKey::Empty);
+        }
+        if text.len() > limits::KEY_BYTES_MAX {
+            return Err(InvalidKey::TooLong { bytes: text.len() });
+        }
+        match text.chars().find(|c| c.is_control()) {
+            Some(character) => Err(InvalidKey::Character { character }),
+            None => Ok(Self(text)),
+        }
+    }
+    /// The text of the key.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for IdempotencyKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl FromStr for IdempotencyKey {
+    type Err = InvalidKey;
+    fn from_str(text: &str) -> Result<Self, InvalidKey> {
+        Self::parse(text)
+    }
+}
+
+impl TryFrom<String> for IdempotencyKey {
+    type Error = InvalidKey;
+    fn try_from(text: String) -> Result<Self, InvalidKey> {
+        Self::parse(text)
+    }
+}
+
+impl From<IdempotencyKey> for String {
+    fn from(key: IdempotencyKey) -> Self {
+        key.0
+    }
+}
+
+/// Whose table of keys is full.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyQuota {
+    /// That of all callers together.
+    Cluster,
+    /// That of one principal; none for callers without one.
+    Caller(Option<Principal>),
+}
+
+impl fmt::Display for KeyQuota {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cluster => f.write_str("all callers together"),
+            Self::Caller(Some(principal)) => write!(f, "caller '{principal}'"),
+            Self::Caller(None) => f.write_str("callers without a principal"),
+        }
+    }
+}
+
+/// A key under its principal.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct KeyName {
+    /// Who used it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub principal: Option<Principal>,
+    /// The key.
+    pub key: IdempotencyKey,
+}
+
+/// A key that was used.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyEntry {
+    /// Its place in the order of first uses.
+    pub number: u64,
+    /// The key.
+    pub name: KeyName,
+    /// SHA-256 of the command without times and ids.
+    pub digest: [u8; 32],
+    /// What it came to.
+    pub response: Response,
+    /// The entry that decided it.
+    pub index: LogIndex,
+    /// Cluster time of that.
+    pub clock: Timestamp,
+}
+
+/// All keys.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct KeyTable {
+    entries: PersistentMap<KeyName, Arc<KeyEntry>>,
+    /// Oldest first.
+    by_age: PersistentMap<u64, Arc<KeyEntry>>,
+    usage: PersistentMap<Option<Principal>, KeyUsage>,
+    all: KeyUsage,
+    next: u64,
+}
+
+/// What keys take.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct KeyUsage {
+    /// Their number.
+    pub keys: u64,
+    /// The encoded size of their entries.
+    pub bytes: u64,
+}
+
+/// Bounds of the table.
+#[derive(Debug, Clone, Copy)]
+pub struct KeyLimits {
+    /// From here on, keys expire after [`limits::KEY_RETENTION_MIN`]. It is below the other two,
+    /// so that only younger keys can fill the table.
+    pub crowded: Option<KeyUsage>,
+    /// New keys of one principal, or of all callers without one, are refused from here on.
+    pub principal: KeyUsage,
+    /// All new keys are refused from here on.
+    pub cluster: KeyUsage,
+}
+
+impl KeyLimits {
+    pub(crate) const fn at(level: u32) -> &'static Self {
+        if level >= level::HARDENING { &limits::KEYS } else { &limits::KEYS_BEFORE_HARDENING }
+    }
+}
+
+/// A key's command before it is decided.
+#[derive(Debug)]
+pub(crate) enum Looked {
+    /// It was decided before: this is the answer.
+    Known(Response),
+    /// It is to be decided, and put on record under this digest.
+    Fresh([u8; 32]),
+}
+
+impl KeyTable {
+    /// Forgets what is older than promised, a bounded number at a time.
+    pub(crate) fn expire(&mut self, clock: Timestamp, bounds: &KeyLimits) {
+        for _ in 0..limits::KEYS_EXPIRED_AT_ONCE_MAX {
+            let Some((number, entry)) = self.by_age.first() else { return };
+            let is_crowded = bounds.crowded.is_some_and(|crowded| !self.all.is_below(crowded));
+            let retention =
+                if is_crowded { limits::KEY_RETENTION_MIN } else { limits::KEY_RETENTION };
+            if clock.since(entry.clock) <= retention {
+                return;
+            }
+            let (number, entry) = (*number, Arc::clone(entry));
+            self.by_age.remove_mut(&number);
+            self.entries.remove_mut(&entry.name);
+            let cost = KeyUsage { keys: 1, bytes: encoded_bytes(&*entry) };
+            self.all.subtract(cost);
+            let principal = &entry.name.principal;
+            if let Some(usage) = self.usage.get_mut(principal) {
+                usage.subtract(cost);
+                if usage.keys == 0 {
+                    self.usage.remove_mut(principal);
+                }
+            }
+        }
+    }
+
+    /// What is known of a command's key.
+    pub(crate) fn look_up(
+        &self,
+        name: &KeyName,
+        command: &Command,
+        bounds: &KeyLimits,
+    ) -> Result<Looked, Rejection> {
+        let digest = body_digest(command);
+        if let Some(entry) = self.entries.get(name) {
+            if entry.digest == digest {
+                return Ok(Looked::Known(entry.response.clone()));
+            }
+            return Err(Rejection::KeyReused { key: name.key.clone(), index: entry.index });
+        }
+        let own = self.usage.get(&name.principal).copied().unwrap_or_default();
+        let caller = KeyQuota::Caller(name.principal.clone());
+        own.within(caller, bounds.principal)?;
+        self.all.within(KeyQuota::Cluster, bounds.cluster)?;
+        Ok(Looked::Fresh(digest))
+    }
+
+    /// Puts an outcome on record, if it is of a kind that is repeated.
+    pub(crate) fn keep(
+        &mut self,
+        now: Moment,
+        name: KeyName,
+        digest: [u8; 32],
+        response: &Response,
+    ) {
+        let is_kept = match response {
+            Response::Accepted { .. }
+            | Response::Transacted { .. }
+            | Response::Ruled
+            | Response::Purging { .. }
+            | Response::Changing { .. }
+            | Response::Done => true,
+            // A repeat changes nothing.
+            Response::Amended(_) => return self.keep(now, name, digest, &Response::Ruled),
+            Response::Rejected(rejection) => rejection.is_kept_under_key(),
+            Response::Registered { .. }
+            | Response::Subscribed { .. }
+            | Response::Judged { .. }
+            | Response::Reclaimed(_) => false,
+        };
+        if is_kept {
+            let (number, response, index) = (self.next, response.clone(), now.index);
+            self.next += 1;
+            self.insert(KeyEntry { number, name, digest, response, index, clock: now.clock });
+        }
+    }
+
+    /// Whether its number was given out, and neither that nor its name is another entry's.
+    pub(crate) fn has_place_for(&self, entry: &KeyEntry) -> bool {
+        entry.number < self.next
+            && !self.by_age.contains_key(&entry.number)
+            && !self.entries.contains_key(&entry.name)
+    }
+
+    /// Puts an entry in its place.
+    pub(crate) fn insert(&mut self, entry: KeyEntry) {
+        let entry = Arc::new(entry);
+        let cost = KeyUsage { keys: 1, bytes: encoded_bytes(&*entry) };
+        self.all.add(cost);
+        let principal = &entry.name.principal;
+        let mut usage = self.usage.get(principal).copied().unwrap_or_default();
+        usage.add(cost);
+        self.usage.insert_mut(principal.clone(), usage);
+        self.by_age.insert_mut(entry.number, Arc::clone(&entry));
+        self.entries.insert_mut(entry.name.clone(), entry);
+    }
+
+    /// The number of the next first use.
+    pub(crate) const fn next(&self) -> u64 {
+        self.next
+    }
+
+    pub(crate) fn set_next(&mut self, next: u64) {
+        self.next = next;
+    }
+
+    /// All entries, oldest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &KeyEntry> {
+        self.by_age.values().map(Arc::as_ref)
+    }
+
+    /// How many keys are kept.
+    #[must_use]
+    pub const fn len(&self) -> u64 {
+        self.all.keys
+    }
+
+    /// Whether none is kept.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.all.keys == 0
+    }
+}
+
+impl KeyUsage {
+    const fn add(&mut self, cost: Self) {
+        self.keys += cost.keys;
+        self.bytes += cost.bytes;
+    }
+    const fn subtract(&mut self, cost: Self) {
+        self.keys -= cost.keys;
+        self.bytes -= cost.bytes;
+    }
+    const fn is_below(self, limit: Self) -> bool {
+        self.keys < limit.keys && self.bytes < limit.bytes
+    }
+    /// Room for one more. The last outcome may go over the size; it is bounded by itself.
+    fn within(self, quota: KeyQuota, limit: Self) -> Result<(), Rejection> {
+        if self.is_below(limit) {
+            return Ok(());
+        }
+        let (Self { keys, bytes }, Self { keys: keys_max, bytes: bytes_max }) = (self, limit);
+        Err(Rejection::KeyTableFull { quota, keys, keys_max, bytes, bytes_max })
+    }
+}
+
+/// What a command asks, without who gave it which names: what a repeat has in common.
+fn body_digest(command: &Command) -> [u8; 32] {
+    let versions = &command.if_versions;
+    match &command.kind {
+        CommandKind::Operate { agent_id, operation_id: _, operation } => {
+            digest(&("operate", versions, [(agent_id, operation)].as_slice()))
+        }
+        CommandKind::SetRule(rule) => digest(&("rule", rule)),
+        CommandKind::Transact { transaction_id: _, members } => {
+            let asked: Vec<_> = members.iter().map(|m| (&m.agent_id, &m.operation)).collect();
+            digest(&("transact", versions, asked.as_slice()))
+        }
+        kind @ (CommandKind::FormCluster { .. }
+        | CommandKind::TakeOffice { .. }
+        | CommandKind::RegisterAgent(_)
+        | CommandKind::Confirm { .. }
+        | CommandKind::RecordDivergence { .. }
+        | CommandKind::Reconcile { .. }
+        | CommandKind::NewIncarnation { .. }
+        | CommandKind::RaiseLevel { .. }
+        | CommandKind::Subscribe { .. }
+        | CommandKind::UpdateFramework { .. }
+        | CommandKind::SetSuppressed { .. }
+        | CommandKind::Disconnect { .. }
+        | CommandKind::RemoveFramework { .. }
+        | CommandKind::Accept { .. }
+        | CommandKind::Kill { .. }
+        | CommandKind::UpdateTasks { .. }
+        | CommandKind::AcknowledgeTask { .. }
+        | CommandKind::AcknowledgeOperation { .. }
+        | CommandKind::Depart { .. }
+        | CommandKind::Return { .. }
+        | CommandKind::MarkUnreachable { .. }
+        | CommandKind::Unregister { .. }
+        | CommandKind::MarkGone { .. }
+        | CommandKind::Forget { .. }
+        | CommandKind::Deactivate { .. }
+        | CommandKind::Reactivate { .. }
+        | CommandKind::BindAgent { .. }
+        | CommandKind::SetAgentPrincipal { .. }
+        | CommandKind::Drain { .. }
+        | CommandKind::CompleteDrain { .. }
+        | CommandKind::RecordRequests { .. }
+        | CommandKind::Safeguard { .. }
+        | CommandKind::EmptyTrash { .. }
+        | CommandKind::Renew { .. }
+        | CommandKind::Purge { .. }
+        | CommandKind::CancelPurge { .. }
+        | CommandKind::ChangeMembers(_)
+        | CommandKind::EndMemberChange { .. }
+        | CommandKind::Reclaim { .. }
+        | CommandKind::RaiseAlarm { .. }) => digest(&("other", versions, kind)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::state::command::SourceAddr;
+
+    /// The real limits divided by 1,000: one call a second stands for a thousand.
+    fn scaled() -> KeyLimits {
+        let part = |it: KeyUsage| KeyUsage { keys: it.keys / 1_000, bytes: it.bytes / 1_000 };
+        let KeyLimits { crowded, principal, cluster } = *KeyLimits::at(level::HARDENING);
+        KeyLimits { crowded: crowded.map(part), principal: part(principal), cluster: part(cluster) }
+    }
+
+    /// Makes a keyed call at a second of cluster time. Returns whether it was a repeat.
+    fn call(table: &mut KeyTable, key: u64, second: u64) -> Result<bool, Rejection> {
+        let clock = Timestamp::default() + Duration::from_secs(second);
+        let key = IdempotencyKey::parse(format!("cli-{key:032x}")).unwrap();
+        let name = KeyName { principal: None, key };
+        let command = Command {
+            principal: None,
+            source: SourceAddr("test".into()),
+            key: None,
+            if_versions: BTreeMap::new(),
+            kind: CommandKind::RaiseLevel { level: 1 },
+        };
+        table.expire(clock, &scaled());
+        let Looked::Fresh(digest) = table.look_up(&name, &command, &scaled())? else {
+            return Ok(true);
+        };
+        table.keep(
+            Moment { index: LogIndex(1), clock, wall: clock },
+            name,
+            digest,
+            &Response::Done,
+        );
+        Ok(false)
+    }
+
+    #[test]
+    fn a_sustained_rate_is_accepted_and_keys_last_five_minutes() {
+        let mut table = KeyTable::default();
+        for second in 0..7_200 {
+            assert_eq!(call(&mut table, second, second), Ok(false), "at {second}");
+            assert_eq!(call(&mut table, second.saturating_sub(300), second), Ok(true));
+        }
+        assert_eq!(table.len(), 301);
+    }
+
+    #[test]
+    fn keys_last_an_hour_without_pressure() {
+        let mut table = KeyTable::default();
+        let repeats = [0, 3_600, 3_601].map(|second| call(&mut table, 0, second).unwrap());
+        assert_eq!(repeats, [false, true, false]);
+    }
+
+    #[test]
+    fn a_table_full_of_young_keys_refuses_until_they_are_five_minutes_old() {
+        let mut table = KeyTable::default();
+        (0..500).for_each(|key| assert_eq!(call(&mut table, key, 0), Ok(false)));
+        assert!(matches!(call(&mut table, 500, 300), Err(Rejection::KeyTableFull { .. })));
+        assert_eq!(call(&mut table, 500, 301), Ok(false));
+    }
+}

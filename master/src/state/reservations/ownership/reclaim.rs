@@ -1,0 +1,192 @@
+//! Giving back what leases and purges ask for, by ordinary operations. The leader only says "look
+//! at this agent"; what is due follows from the state and its clock, so that a late or repeated
+//! look does no harm and a new leader needs to know nothing. Next: `../operations.rs`.
+
+use std::slice;
+use std::time::Duration;
+
+use resources::collection::Resources;
+use resources::id::{AgentId, OperationId, Principal};
+use resources::operation::Operation;
+use resources::resource::Resource;
+use resources::stack::Stack;
+use resources::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::Tenure;
+use super::leases::Warning;
+use super::purges::PurgeId;
+use crate::state::agents::Agent;
+use crate::state::agents::usage::part;
+use crate::state::command::limits::RECLAIM_STEPS_MAX;
+use crate::state::command::{Change, Effect, Response};
+use crate::state::{Moment, State};
+
+/// Something that is due on an agent.
+#[derive(Debug)]
+pub(super) enum Step {
+    /// Tell that a lease ends after this time.
+    Warn(Stack, Duration),
+    /// Stop offering a reservation whose lease has run out.
+    Expire(Stack),
+    /// Drop the lease of a reservation that is no more.
+    EndLease(Stack),
+    /// Destroy or unreserve.
+    Order(Operation),
+    /// Leave a claimed volume alone after all.
+    Spare(Resource),
+    /// Let go of what is claimed and not there: its order failed, or it was reconciled away.
+    Vanished(Resource),
+    /// A purge has nothing left here.
+    EndClaim(PurgeId),
+}
+
+impl Agent {
+    /// How many steps a look at `now`, in cluster time, would take for leases and purges.
+    #[must_use]
+    pub fn steps_due(&self, now: Timestamp, level: u32) -> usize {
+        let Tenure { leases, claims, .. } = &*self.tenure;
+        if leases.is_empty() && claims.is_empty() {
+            return 0;
+        }
+        let of_purges = claims.keys().flat_map(|id| self.purge_steps(*id));
+        self.lease_steps(now, level).chain(of_purges).take(RECLAIM_STEPS_MAX).count()
+    }
+
+    /// The operation that gives back what no task uses of a resource, if it can be ordered now. It
+    /// works on nothing unconfirmed, and so it cannot fail.
+    pub(super) fn release(&self, resource: &Resource) -> Option<Operation> {
+        let mut idle: Resources = [resource].into_iter().collect();
+        idle.subtract_all(&beyond(resource, &self.free(slice::from_ref(resource))));
+        let taken = vec![idle.iter().next()?.clone()];
+        let operation = match resource.is_persistent_volume() {
+            true => Operation::Destroy { volumes: taken },
+            false => Operation::Unreserve { resources: taken },
+        };
+        (self.has_confirmed(&idle) && self.check(None, &operation).is_ok()).then_some(operation)
+    }
+
+    fn vanished(&mut self, resource: &Resource) {
+        if resource.is_persistent_volume() {
+            self.claim_disks_of(slice::from_ref(resource));
+        } else {
+            let missing = beyond(resource, &part(&self.total, [resource]));
+            self.unclaim(&missing.iter().cloned().collect::<Vec<_>>());
+        }
+    }
+}
+
+/// An order that nobody called for by itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reclaimed {
+    /// The purge that it is part of; none when a lease has run out.
+    pub purge_id: Option<PurgeId>,
+    /// Who began that purge.
+    pub principal: Option<Principal>,
+    /// Its name.
+    pub operation_id: OperationId,
+    /// What it does.
+    pub operation: Operation,
+}
+
+/// One look at one agent.
+struct Look<'a> {
+    now: Moment,
+    agent_id: &'a AgentId,
+    /// Orders are named after it.
+    name: &'a OperationId,
+    steps: usize,
+    effects: Vec<Effect>,
+    orders: Vec<Reclaimed>,
+}
+
+impl State {
+    /// Does what is due on an agent: for its leases, then purge by purge, each on what those before
+    /// it have left.
+    pub(crate) fn reclaim(
+        &mut self,
+        now: Moment,
+        agent_id: &AgentId,
+        name: &OperationId,
+    ) -> (Response, Vec<Effect>) {
+        let Some(agent) = self.agent(agent_id) else { return (Response::Done, Vec::new()) };
+        let purges: Vec<PurgeId> = agent.tenure.claims.keys().copied().collect();
+        let mut look =
+            Look { now, agent_id, name, steps: 0, effects: Vec::new(), orders: Vec::new() };
+        for purge_id in [None].into_iter().chain(purges.into_iter().map(Some)) {
+            let agent = self.agent(agent_id).expect("no step removes it");
+            let room = RECLAIM_STEPS_MAX - look.steps;
+            let steps: Vec<Step> = match purge_id {
+                None => agent.lease_steps(now.clock, self.level).take(room).collect(),
+                Some(id) => agent.purge_steps(id).take(room).collect(),
+            };
+            for step in steps {
+                self.take_step(&mut look, purge_id, step);
+            }
+        }
+        look.effects.extend((look.steps > 0).then(|| Effect::CapacityChanged(agent_id.clone())));
+        (Response::Reclaimed(look.orders), look.effects)
+    }
+
+    fn take_step(&mut self, look: &mut Look<'_>, purge_id: Option<PurgeId>, step: Step) {
+        look.steps += 1;
+        let agent = self.agent_mut(look.agent_id).expect("no step removes it");
+        match step {
+            Step::Warn(stack, left) => {
+                agent.warned(stack.clone(), left, look.now.clock);
+                let warning = Warning { agent_id: agent.id.clone(), stack, left };
+                look.effects.push(Effect::Change(Change::LeaseExpiring(Box::new(warning))));
+            }
+            Step::Expire(stack) => {
+                if let Some(lease) = agent.tenure.leases.get_mut(&stack) {
+                    lease.is_expired = true;
+                }
+            }
+            Step::EndLease(stack) => {
+                agent.tenure.leases.remove_mut(&stack);
+            }
+            Step::Order(operation) => self.order_release(look, purge_id, &operation),
+            Step::Spare(volume) => agent.unclaim(&[volume]),
+            Step::Vanished(resource) => agent.vanished(&resource),
+            Step::EndClaim(id) => {
+                agent.tenure.claims.remove_mut(&id);
+                look.effects.push(Effect::Change(Change::PurgeLeft(id, agent.id.clone())));
+            }
+        }
+    }
+
+    fn order_release(&mut self, look: &mut Look<'_>, purge_id: Option<PurgeId>, order: &Operation) {
+        let name = OperationId::parse(format!("{}.{}", look.name, look.steps))
+            .expect("names of commands are short, and a number is added");
+        let principal = purge_id.and_then(|id| self.purge(id)?.principal.clone());
+        let ordered = self.operate(look.now, principal.as_ref(), (look.agent_id, &name, order));
+        // The orders before it have filled the agent's queue: it is due at a later look.
+        let Ok((_, effects)) = ordered else { return };
+        look.effects.extend(effects.into_iter().filter(|it| matches!(it, Effect::Order(_))));
+        look.orders.push(Reclaimed {
+            purge_id,
+            principal,
+            operation_id: name,
+            operation: order.clone(),
+        });
+        let Some(id) = purge_id else { return };
+        let agent = self.agent_mut(look.agent_id).expect("no step removes it");
+        let last_order = agent.last_given();
+        if let Some(claim) = agent.tenure.claims.get_mut(&id) {
+            claim.last_order = last_order;
+        }
+        if let Some(purge) = self.purges.get_mut(&id) {
+            match matches!(order, Operation::Destroy { .. }) {
+                true => purge.destroyed += 1,
+                false => purge.unreserved += 1,
+            }
+        }
+    }
+}
+
+/// What of a resource a set does not hold.
+fn beyond(resource: &Resource, set: &Resources) -> Resources {
+    let mut rest: Resources = [resource].into_iter().collect();
+    rest.subtract_all(set);
+    rest
+}
