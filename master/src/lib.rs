@@ -31,7 +31,7 @@ use std::time::Duration;
 
 pub use edge::auth;
 use futures::future::BoxFuture;
-use raft::env::TlsNetwork;
+use raft::adapter::env::TlsNetwork;
 use raft::{Leadership, Node, StartError};
 use thiserror::Error;
 use tokio::net::TcpListener;

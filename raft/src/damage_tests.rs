@@ -7,11 +7,11 @@ use resources::time::Timestamp;
 use sha2::{Digest as _, Sha256};
 
 use self::damage::{bounded, config, damaged};
-use crate::archive::Archive;
-use crate::codec;
+use crate::adapter::codec;
+use crate::log::storage_tests::Sum;
 use crate::machine::Batch;
-use crate::snapshot::{Head, checksum};
-use crate::storage_tests::Sum;
+use crate::snapshot::archive::Archive;
+use crate::snapshot::store::{Head, checksum};
 
 #[path = "../../proto/tests/wire/damage.rs"]
 pub(crate) mod damage;

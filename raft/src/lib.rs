@@ -19,77 +19,42 @@
 /// really breaks comes back to this crate, which ends the process with a line of its own.
 pub const LOG_FILTER: &str = "openraft=off";
 
+pub mod adapter;
+mod apply;
+mod health;
+mod lifecycle;
+mod log;
 pub mod machine;
 pub mod node;
+mod snapshot;
 
 pub mod membership;
 
 pub mod config;
-pub mod env;
 pub mod error;
 pub mod leadership;
-pub mod runtime;
 pub mod status;
 
-mod archive;
-mod assembly;
-mod bootstrap;
-mod building;
-mod codec;
-mod database;
-mod dismissal;
-mod divergence;
-mod failover;
-mod formation;
-mod handover;
-mod journal;
-mod levels;
-mod log_files;
-mod log_filler;
-mod log_rows;
-mod log_store;
-mod log_writer;
-mod members;
 mod network;
 mod offline;
-mod partial;
-mod quarantine;
-mod quorum_loss;
-mod reads;
-mod recover;
-mod registry;
-mod restore;
-mod room;
-mod self_test;
-mod snapshot;
-mod state_machine;
-mod supervisor;
-mod trail;
-mod types;
-mod upkeep;
-mod watchdog;
 
 #[cfg(test)]
 mod damage_tests;
-#[cfg(test)]
-mod journal_tests;
-#[cfg(test)]
-mod storage_tests;
 
-pub use archive::{Archive, BadArchive, Export};
+pub use adapter::env::Environment;
+pub use apply::audit_log::{Recorded, Stretch, verify_trail};
 pub use config::{Limits, NodeConfig};
-pub use divergence::Compared;
-pub use env::Environment;
 pub use error::{ClusterIdError, FatalError, ProposeError, StartError, Wiped};
+pub use health::divergence::Compared;
+pub use health::quarantine::Diverged;
 pub use leadership::Leadership;
 pub use machine::{AppliedBatch, Batch, Chunk, Committed, CorruptSnapshot, Machine};
 pub use membership::{Member, MemberChange, MembershipError, Role};
 pub use node::Node;
+pub use offline::recover::cut_journal;
+pub use offline::restore::{Restoration, restore};
 pub use offline::{
     Content, Facts, LogEntry, Offline, ReplayError, Salvage, Unappliable, is_initialised, salvage,
 };
-pub use quarantine::Diverged;
-pub use recover::cut_journal;
-pub use restore::{Restoration, restore};
+pub use snapshot::archive::{Archive, BadArchive, Export};
 pub use status::{FailoverCounts, PeerStatus, Status, Timing};
-pub use trail::{Recorded, Stretch, verify_trail};

@@ -15,29 +15,29 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::assembly;
-use crate::building;
+use crate::adapter::env::Network;
+use crate::adapter::types::{LogId, Proposal, Raft};
+use crate::apply::audit_log::{Recorded, Stretch, Trail};
+use crate::apply::levels;
+use crate::apply::reads::{Barrier, not_leading};
+use crate::apply::state_machine::StateMachine;
 use crate::config::NodeConfig;
-use crate::divergence::Audited;
-use crate::env::Network;
 use crate::error::{ClusterIdError, ProposeError};
-use crate::failover::Counts;
-use crate::handover::{self, best_successor};
-use crate::leadership::{Heard, Leadership};
-use crate::levels;
-use crate::log_store::LogStore;
+use crate::health::disk_reserve::Room;
+use crate::health::divergence::Audited;
+use crate::health::watchdog::Stall;
+use crate::leadership::failover::Counts;
+use crate::leadership::handover::best_successor;
+use crate::leadership::{Heard, Leadership, handover};
+use crate::lifecycle::assembly;
+use crate::log::store::LogStore;
 use crate::machine::{AppliedBatch, Batch, Committed, Machine};
-use crate::members::Members;
+use crate::membership::peers::Members;
 use crate::network::{Dialer, Handshake, Mailbox};
-use crate::partial::Partial;
-use crate::reads::{Barrier, not_leading};
-use crate::room::Room;
-use crate::snapshot::SnapshotStore;
-use crate::state_machine::StateMachine;
+use crate::snapshot::builder;
+use crate::snapshot::download::Partial;
+use crate::snapshot::store::SnapshotStore;
 use crate::status::{PeerStatus, Status, Timing};
-use crate::trail::{Recorded, Stretch, Trail};
-use crate::types::{LogId, Proposal, Raft};
-use crate::watchdog::Stall;
 
 /// This process's replica. Clones are handles on the same one.
 pub struct Node<M: Machine> {
@@ -361,7 +361,7 @@ impl<M: Machine> Node<M> {
     /// `Stopped`, `NotLeader` in quarantine.
     pub async fn snapshot(&self) -> Result<LogIndex, ProposeError> {
         let inner = &self.inner;
-        building::build(&inner.raft, &inner.state, inner.config.heartbeat).await
+        builder::build(&inner.raft, &inner.state, inner.config.heartbeat).await
     }
 
     /// The highest feature level that this node and every other member have announced; 0 while one

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use resources::id::{LogIndex, MasterId, Term};
 
-use crate::divergence::Compared;
+use crate::health::divergence::Compared;
+use crate::health::quarantine::Diverged;
 use crate::leadership::Leadership;
-use crate::quarantine::Diverged;
 
 /// The state of a node at one moment; each number is read for itself.
 #[derive(Debug, Clone, PartialEq, Eq)]

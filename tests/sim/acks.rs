@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
-use raft::env::{BoxFuture, Listener, Network, Socket};
+use raft::adapter::env::{BoxFuture, Listener, Network, Socket};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

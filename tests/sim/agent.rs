@@ -11,7 +11,7 @@ use agent::config::Address;
 use agent::{Attempt, Directories, Held, Home, Lines, Place, Storage, Told, Wire};
 use clap::Parser;
 use parking_lot::Mutex;
-use raft::env::{Disk, File, Network};
+use raft::adapter::env::{Disk, File, Network};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use resources::id::Seq;

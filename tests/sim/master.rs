@@ -11,7 +11,7 @@ use clap::Parser;
 use master::leader::WallClock;
 use master::{Master, World};
 use parking_lot::Mutex;
-use raft::env::Network;
+use raft::adapter::env::Network;
 use raft::{Environment, Limits, StartError};
 use resources::time::Timestamp;
 use tokio::runtime::Handle;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use raft::env::{Executor, InTasks};
+use raft::adapter::env::{Executor, InTasks};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use futures::future::{try_join, try_join_all};
 use parking_lot::Mutex;
-use raft::runtime::Seeded;
+use raft::adapter::runtime::Seeded;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;

@@ -8,8 +8,8 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::Mutex;
 
+use crate::adapter::types::Raft;
 use crate::machine::Machine;
-use crate::types::Raft;
 
 pub(crate) struct Finisher<M: Machine> {
     pub(crate) raft: Raft<M>,

@@ -36,14 +36,15 @@ use super::{
     CALL_TIMEOUT, CONNECT_TIMEOUT, CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL,
     KEEPALIVE_TIMEOUT, STREAM_WINDOW, commits, transfer,
 };
-use crate::codec::{self, Undecodable};
-use crate::env::Network;
-use crate::log_store::LogStore;
+use crate::adapter::codec;
+use crate::adapter::codec::Undecodable;
+use crate::adapter::env::Network;
+use crate::adapter::types::{CommittedLeaderId, Peer, Types, Vote};
+use crate::leadership::quorum_loss::Silence;
+use crate::log::store::LogStore;
 use crate::machine::Machine;
-use crate::members::Members;
-use crate::quorum_loss::Silence;
-use crate::snapshot::Image;
-use crate::types::{CommittedLeaderId, Peer, Types, Vote};
+use crate::membership::peers::Members;
+use crate::snapshot::store::Image;
 
 pub(super) type Failure<M> = RPCError<Types<M>>;
 type Client = RaftServiceClient<Channel>;

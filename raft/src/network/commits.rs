@@ -9,8 +9,8 @@ use futures::{Stream, StreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::Instant;
 
+use crate::adapter::types::Types;
 use crate::machine::Machine;
-use crate::types::Types;
 
 /// Longest time for which a follower learns later what is committed.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -44,8 +44,8 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::storage_tests::{Sum, id};
-    use crate::types::{Entry, Vote};
+    use crate::adapter::types::{Entry, Vote};
+    use crate::log::storage_tests::{Sum, id};
 
     /// A request after entry `previous`, with that many entries.
     fn request(previous: u64, entries: u64) -> Append<Sum> {

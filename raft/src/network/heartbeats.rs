@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::client::{Failure, unreachable};
+use crate::adapter::types::{LogId, Types};
 use crate::machine::Machine;
-use crate::types::{LogId, Types};
 
 pub(super) type Answer<M> = Result<StreamAppendResult<Types<M>>, Failure<M>>;
 

@@ -12,9 +12,9 @@ use tokio::sync::watch;
 use tonic::metadata::{BinaryMetadataKey, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
-use crate::codec;
-use crate::members::Members;
-use crate::room::Room;
+use crate::adapter::codec;
+use crate::health::disk_reserve::Room;
+use crate::membership::peers::Members;
 
 /// Version of the protocol that this program speaks, and the highest that it understands.
 const PROTOCOL: u32 = 1;
@@ -352,14 +352,14 @@ fn hash_of(peers: &[wire::Member]) -> Vec<u8> {
     let mut lines: Vec<String> =
         peers.iter().map(|peer| format!("{}={}\n", peer.node, peer.address)).collect();
     lines.sort_unstable();
-    crate::snapshot::checksum(lines.concat().as_bytes()).to_vec()
+    crate::snapshot::store::checksum(lines.concat().as_bytes()).to_vec()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::Environment;
-    use crate::members::Stores;
+    use crate::adapter::env::Environment;
+    use crate::membership::peers::Stores;
 
     fn handshake(node: u64, cluster_id: &str, address: &str) -> Handshake {
         knowing(node, cluster_id, address, Stores::new())

@@ -22,19 +22,21 @@ use super::{
     CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, Mailbox, STREAM_WINDOW,
     transfer,
 };
-use crate::building;
-use crate::codec::{self, Undecodable, check_version};
-use crate::divergence::{self, Audited, digests_from_wire, digests_to_wire};
-use crate::env::{FatalHook, Listener};
+use crate::adapter::codec;
+use crate::adapter::codec::{Undecodable, check_version};
+use crate::adapter::env::{FatalHook, Listener};
+use crate::adapter::types::{Raft, Types};
 use crate::error::FatalError;
-use crate::failover::{Failover, Incarnation, Line};
+use crate::health::divergence;
+use crate::health::divergence::{Audited, digests_from_wire, digests_to_wire};
+use crate::health::watchdog::Stall;
 use crate::leadership::Heard;
+use crate::leadership::failover::{Failover, Incarnation, Line};
 use crate::machine::Machine;
-use crate::members::Members;
-use crate::partial::{Partial, Reached};
-use crate::snapshot::{Head, Image, SnapshotStore, Source};
-use crate::types::{Raft, Types};
-use crate::watchdog::Stall;
+use crate::membership::peers::Members;
+use crate::snapshot::builder;
+use crate::snapshot::download::{Partial, Reached};
+use crate::snapshot::store::{Head, Image, SnapshotStore, Source};
 
 type AppendEntries<M> = AppendEntriesRequest<Types<M>>;
 
@@ -349,7 +351,7 @@ impl<M: Machine> RaftService for PeerService<M> {
             |head: &Head| head.covers.last.map_or(0, |last| last.index) >= request.at_least;
         if !self.snapshots.head().as_ref().is_some_and(reaches) {
             let state = &self.audited.state;
-            building::build(&self.raft, state, self.heartbeat).await.map_err(stopped)?;
+            builder::build(&self.raft, state, self.heartbeat).await.map_err(stopped)?;
         }
         let head = self.snapshots.head().filter(reaches);
         let head = head.ok_or_else(|| stopped("the snapshot does not reach so far yet"))?;

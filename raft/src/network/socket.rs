@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
 use super::CALL_TIMEOUT;
-use crate::env::{Accepted, BoxFuture, Listener, Socket};
-use crate::failover::{Line, Lines};
-use crate::members::Members;
+use crate::adapter::env::{Accepted, BoxFuture, Listener, Socket};
+use crate::leadership::failover::{Line, Lines};
+use crate::membership::peers::Members;
 
 /// Pause after a failed accept: a process out of descriptors would spin otherwise.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

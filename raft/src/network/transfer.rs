@@ -9,10 +9,11 @@ use tokio::sync::OwnedMutexGuard;
 use tonic::{Status, Streaming};
 
 use super::server::invalid;
-use crate::codec;
-use crate::partial::Partial;
-use crate::snapshot::{self, Head, Image, Source};
-use crate::types::Vote;
+use crate::adapter::codec;
+use crate::adapter::types::Vote;
+use crate::snapshot::download::Partial;
+use crate::snapshot::store;
+use crate::snapshot::store::{Head, Image, Source};
 
 /// The snapshot as messages, each chunk read when its turn comes. A chunk that cannot be read
 /// ends the stream; the receiver then misses chunks and refuses the whole.
@@ -37,7 +38,7 @@ pub(super) fn parts(
         let chunk = (number < image.head.chunks).then(|| image.chunk(number));
         std::future::ready(match chunk {
             Some(Ok(data)) => {
-                let checksum = snapshot::checksum(&data).to_vec().into();
+                let checksum = store::checksum(&data).to_vec().into();
                 let chunk = wire::SnapshotChunk { number, data, checksum };
                 Some((wire::SnapshotPart { part: Some(Part::Chunk(chunk)) }, number + 1))
             }

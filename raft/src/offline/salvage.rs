@@ -12,14 +12,16 @@ use resources::id::{LogIndex, Term};
 use serde::de::DeserializeOwned;
 
 use super::{Content, LogEntry};
-use crate::bootstrap::Files;
-use crate::codec::{self, Undecodable};
+use crate::adapter::codec;
+use crate::adapter::codec::Undecodable;
+use crate::adapter::env::Environment;
 use crate::config::Limits;
-use crate::database::{corrupt, io_error};
-use crate::env::Environment;
 use crate::error::StartError;
-use crate::journal::Segments;
-use crate::log_rows::{self, LOG};
+use crate::lifecycle::bootstrap::Files;
+use crate::log::database::{corrupt, io_error};
+use crate::log::journal::Segments;
+use crate::log::rows;
+use crate::log::rows::LOG;
 use crate::membership::Role;
 
 /// What was read.
@@ -85,11 +87,11 @@ pub fn salvage<C: DeserializeOwned>(
 
 /// What the journal beside `path` holds goes into the copy as a start would do it.
 fn bring_journal(copy: &Database, path: &Path) -> Result<(), StartError> {
-    let Some(mark) = log_rows::mark(copy, path)? else { return Ok(()) };
+    let Some(mark) = rows::mark(copy, path)? else { return Ok(()) };
     let disk = Environment::os().disk;
     let tail = Segments::open(disk.as_ref(), path, Limits::default().journal_bytes)?
         .up_to_damage(&mark)?;
-    log_rows::apply(copy, &tail.records, &mark, Durability::None)
+    rows::apply(copy, &tail.records, &mark, Durability::None)
         .map_err(|source| StartError::Io { path: path.to_owned(), source })?;
     tail.damage.map_or(Ok(()), Err)
 }

@@ -10,15 +10,15 @@ use resources::id::LogIndex;
 use tempfile::TempDir;
 
 use super::{Content, Offline, ReplayError, salvage};
-use crate::bootstrap::Files;
-use crate::codec;
+use crate::adapter::codec;
+use crate::adapter::env::Environment;
+use crate::adapter::types::{CommittedLeaderId, Entry, LogId, Proposal, Types};
 use crate::config::Limits;
-use crate::env::Environment;
 use crate::error::StartError;
-use crate::log_rows::{IDENTITY_VERSION, LOG};
-use crate::log_store::LogStore;
+use crate::lifecycle::bootstrap::Files;
+use crate::log::rows::{IDENTITY_VERSION, LOG};
+use crate::log::store::LogStore;
 use crate::machine::{Batch, Chunk, CorruptSnapshot, Machine};
-use crate::types::{CommittedLeaderId, Entry, LogId, Proposal, Types};
 
 /// Counts.
 #[derive(Default)]

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::env::{InTasks, OsNetwork};
+use raft::adapter::env::{InTasks, OsNetwork};
 use raft::{
     Batch, Chunk, CorruptSnapshot, Environment, FailoverCounts, Leadership, Limits, Machine, Node,
     NodeConfig,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::env::{InTasks, OsNetwork};
+use raft::adapter::env::{InTasks, OsNetwork};
 use raft::{Environment, Leadership, Limits, Node, NodeConfig, StartError};
 use resources::id::MasterId;
 

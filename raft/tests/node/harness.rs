@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use raft::env::{OsDisk, OsNetwork};
+use raft::adapter::env::{OsDisk, OsNetwork};
 use raft::{Environment, FailoverCounts, Leadership, Limits, Node, NodeConfig, StartError, Status};
 use resources::id::{MasterId, Term};
 use tempfile::TempDir;

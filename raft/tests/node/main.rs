@@ -4,17 +4,17 @@
 
 mod backups;
 mod cluster;
-mod dismissal;
 mod divergence;
 mod failover;
 mod faults;
+mod field_reports;
 mod harness;
 mod levels;
 mod membership;
 mod recovery;
-mod refusals;
-mod reports;
+mod removal;
 mod stalls;
+mod startup_errors;
 #[allow(dead_code, reason = "each test binary uses a part")]
 #[path = "../support/mod.rs"]
 mod support;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft::NodeConfig;
 use resources::id::Term;
 
-use crate::storm::Storm;
+use crate::fault_profile::Storm;
 use crate::world::World;
 
 /// The next leader is there long before the lease of the dead one ends.

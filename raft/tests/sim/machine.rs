@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft::env::InTasks;
+use raft::adapter::env::InTasks;
 use raft::{Environment, Limits, Node, NodeConfig, StartError};
 use resources::id::MasterId;
 use tokio::runtime::Handle;

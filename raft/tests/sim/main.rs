@@ -13,12 +13,12 @@ mod checks;
 mod client;
 mod divergence;
 mod failover;
+mod fault_profile;
+mod field_reports;
 mod links;
 mod machine;
 mod network;
-mod reports;
 mod snapshots;
-mod storm;
 #[allow(dead_code, reason = "each test binary uses a part")]
 #[path = "../support/mod.rs"]
 mod support;
@@ -28,7 +28,7 @@ mod world;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use storm::Storm;
+use fault_profile::Storm;
 use world::World;
 
 /// Names the seed for the process that a test starts.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft::env::{BoxFuture, Listener, Network, Socket};
+use raft::adapter::env::{BoxFuture, Listener, Network, Socket};
 use turmoil::net::{TcpListener, TcpStream};
 
 /// Addresses at which a process died while its machine lives. The simulator itself delivers

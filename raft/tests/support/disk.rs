@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft::env::{Disk, File, OpenError};
+use raft::adapter::env::{Disk, File, OpenError};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raft::FatalError;
-use raft::env::FatalHook;
+use raft::adapter::env::FatalHook;
 
 /// What was fatal to the processes of one machine.
 #[derive(Clone, Default)]

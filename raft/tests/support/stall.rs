@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
-use raft::env::{Disk, File, OpenError};
+use raft::adapter::env::{Disk, File, OpenError};
 
 /// Closed, it holds up every sync.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use proto::convert;
 use proto::mesos::v1::scheduler::Call;
-use raft::runtime::random;
+use raft::adapter::runtime::random;
 use resources::id::{FrameworkId, StreamId};
 use tokio::sync::mpsc;
 

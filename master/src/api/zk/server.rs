@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use edge::line;
 use futures::{SinkExt, StreamExt};
 use proto::zk::{Call, Connect, Reply, Request};
-use raft::runtime::random;
+use raft::adapter::runtime::random;
 use tls::{Stream, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

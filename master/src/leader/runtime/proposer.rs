@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use raft::runtime::random;
+use raft::adapter::runtime::random;
 use raft::{Batch, Committed, Node, ProposeError};
 use resources::id::{ClusterId, MasterId, OperationId, Term};
 use resources::time::Timestamp;

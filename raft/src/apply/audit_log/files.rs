@@ -1,0 +1,258 @@
+//! The files of the trail: a ring of them, so that the oldest entries make room for the newest.
+//! Must not know who asks.
+//!
+//! Layout of a file: the line `holdfast trail 1`, then the index of its first entry (8 bytes, all
+//! numbers big endian), then entries, each after its length (4) and CRC-32 (4): its index (8), the
+//! digest before it (32), the length of its batch (4), the batch, the encoded responses. What
+//! stands behind the last whole entry was cut off and is written over.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use resources::id::LogIndex;
+
+use crate::adapter::env::{Disk, File, OpenError};
+use crate::snapshot::store::Checksum;
+
+/// Files in the ring.
+pub(super) const COUNT: usize = 8;
+const MAGIC: &[u8] = b"holdfast trail 1\n";
+/// Length of what stands before the first entry.
+const BEGIN_BYTES: usize = MAGIC.len() + 8;
+/// Where the first entry begins.
+const BEGIN: u64 = BEGIN_BYTES as u64;
+/// Length and checksum of an entry.
+const HEAD: usize = 8;
+/// Index, digest and length of the batch.
+const FIXED: usize = 44;
+
+/// An entry that is to be written.
+pub(super) struct Frame {
+    pub(super) index: u64,
+    pub(super) before: Checksum,
+    pub(super) batch: Bytes,
+    pub(super) responses: Vec<u8>,
+}
+
+/// An entry as it was read.
+pub(super) struct FrameRef<'a> {
+    pub(super) index: u64,
+    pub(super) before: Checksum,
+    pub(super) batch: &'a [u8],
+    pub(super) responses: &'a [u8],
+}
+
+pub(super) struct Files {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    /// Of each file.
+    bytes_max: u64,
+    ring: Option<Ring>,
+    /// A failure was told, and nothing went well since.
+    is_told: bool,
+}
+
+#[derive(Default)]
+struct Ring {
+    /// By place; none that was never written.
+    slots: [Option<Slot>; COUNT],
+    /// The place of the newest.
+    newest: usize,
+    /// The last entry on record.
+    last: u64,
+    /// Where the next entry goes in the newest file.
+    end: u64,
+}
+
+struct Slot {
+    file: Box<dyn File>,
+    first: u64,
+}
+
+impl Files {
+    pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf, bytes_max: u64) -> Self {
+        Self { disk, dir, bytes_max: bytes_max / COUNT as u64, ring: None, is_told: false }
+    }
+
+    /// Writes entries behind the last one; tells the log of a disk that does not take them, once.
+    pub(super) fn keep(&mut self, frames: &[Frame], is_durable: bool) {
+        match self.append(frames, is_durable) {
+            Ok(()) => self.is_told = false,
+            Err(error) if !self.is_told => {
+                tracing::warn!(%error, "the trail of requests cannot be written: it has a gap");
+                self.is_told = true;
+            }
+            Err(_) => {}
+        }
+    }
+
+    fn append(&mut self, frames: &[Frame], is_durable: bool) -> io::Result<()> {
+        let bytes_max = self.bytes_max;
+        let (disk, dir) = (self.disk.clone(), self.dir.clone());
+        let ring = self.ring()?;
+        let mut bytes = Vec::new();
+        for frame in frames {
+            // A restarted node applies again what it had not yet in its snapshot.
+            if frame.index <= ring.last {
+                continue;
+            }
+            let is_full = ring.end + bytes.len() as u64 >= bytes_max.max(BEGIN + 1);
+            if ring.slots[ring.newest].is_none() || is_full {
+                ring.write(&std::mem::take(&mut bytes))?;
+                ring.turn(disk.as_ref(), &dir, frame.index)?;
+            }
+            frame.write_to(&mut bytes);
+            ring.last = frame.index;
+        }
+        ring.write(&bytes)?;
+        match &ring.slots[ring.newest] {
+            Some(slot) if is_durable => slot.file.sync_data(),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// The content of a file without its head, by age.
+    pub(super) fn read(&mut self, age: usize) -> io::Result<Option<Vec<u8>>> {
+        let slots = self.ring()?.by_age();
+        let Some(slot) = slots.get(age) else { return Ok(None) };
+        let length = slot.file.len()?.saturating_sub(BEGIN);
+        let mut bytes = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
+        slot.file.read(BEGIN, &mut bytes)?;
+        Ok(Some(bytes))
+    }
+
+    /// The first entry of each file, the newest file first.
+    pub(super) fn begins(&mut self) -> io::Result<Vec<LogIndex>> {
+        Ok(self.ring()?.by_age().iter().map(|slot| LogIndex(slot.first)).collect())
+    }
+
+    fn ring(&mut self) -> io::Result<&mut Ring> {
+        let ring = match self.ring.take() {
+            Some(ring) => ring,
+            None => Ring::open(self.disk.as_ref(), &self.dir)?,
+        };
+        Ok(self.ring.insert(ring))
+    }
+}
+
+impl Ring {
+    fn open(disk: &dyn Disk, dir: &std::path::Path) -> io::Result<Self> {
+        let mut ring = Self::default();
+        for place in 0..COUNT {
+            let path = dir.join(name(place));
+            if !disk.holds_data(&path)? {
+                continue;
+            }
+            let file = open(disk, &path)?;
+            let mut head = [0; BEGIN_BYTES];
+            // A file without a whole head was about to begin.
+            if file.len()? < BEGIN {
+                continue;
+            }
+            file.read(0, &mut head)?;
+            let Some(first) = head.strip_prefix(MAGIC) else { continue };
+            let first = u64::from_be_bytes(first.try_into().expect("it is what follows"));
+            ring.slots[place] = Some(Slot { file, first });
+            let newest = ring.slots[ring.newest].as_ref();
+            if newest.is_none_or(|newest| first >= newest.first) {
+                ring.newest = place;
+            }
+        }
+        if let Some(slot) = &ring.slots[ring.newest] {
+            let mut bytes = vec![0; usize::try_from(slot.file.len()? - BEGIN).unwrap_or_default()];
+            slot.file.read(BEGIN, &mut bytes)?;
+            ring.end = BEGIN;
+            for frame in frames(&bytes) {
+                ring.last = frame.index;
+                ring.end += (HEAD + FIXED + frame.batch.len() + frame.responses.len()) as u64;
+            }
+            ring.last = ring.last.max(slot.first.saturating_sub(1));
+            // What was cut off must not stand behind what comes.
+            slot.file.set_len(ring.end)?;
+        }
+        Ok(ring)
+    }
+
+    fn by_age(&self) -> Vec<&Slot> {
+        let mut slots: Vec<&Slot> = self.slots.iter().flatten().collect();
+        slots.sort_by_key(|slot| std::cmp::Reverse(slot.first));
+        slots
+    }
+
+    /// Puts bytes behind the last whole entry.
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let Some(slot) = self.slots[self.newest].as_ref().filter(|_| !bytes.is_empty()) else {
+            return Ok(());
+        };
+        slot.file.write(self.end, bytes)?;
+        self.end += bytes.len() as u64;
+        Ok(())
+    }
+
+    /// Begins another file, in the place of the oldest.
+    fn turn(&mut self, disk: &dyn Disk, dir: &std::path::Path, first: u64) -> io::Result<()> {
+        if let Some(full) = &self.slots[self.newest] {
+            full.file.sync_data()?;
+            self.newest = (self.newest + 1) % COUNT;
+        }
+        let file = match self.slots[self.newest].take() {
+            Some(oldest) => oldest.file,
+            None => open(disk, &dir.join(name(self.newest)))?,
+        };
+        file.set_len(0)?;
+        file.write(0, &[MAGIC, &first.to_be_bytes()].concat())?;
+        self.slots[self.newest] = Some(Slot { file, first });
+        self.end = BEGIN;
+        Ok(())
+    }
+}
+
+impl Frame {
+    fn write_to(&self, bytes: &mut Vec<u8>) {
+        let length = FIXED + self.batch.len() + self.responses.len();
+        let batch = u32::try_from(self.batch.len()).expect("batches are bounded");
+        let begin = bytes.len() + HEAD;
+        bytes.extend(u32::try_from(length).expect("responses are bounded").to_be_bytes());
+        bytes.extend([0; 4]);
+        bytes.extend(self.index.to_be_bytes());
+        bytes.extend(self.before);
+        bytes.extend(batch.to_be_bytes());
+        bytes.extend_from_slice(&self.batch);
+        bytes.extend_from_slice(&self.responses);
+        let checksum = crc32fast::hash(&bytes[begin..]).to_be_bytes();
+        bytes[begin - 4..begin].copy_from_slice(&checksum);
+    }
+}
+
+/// The whole entries at the beginning of these bytes.
+pub(super) fn frames(mut bytes: &[u8]) -> impl Iterator<Item = FrameRef<'_>> {
+    std::iter::from_fn(move || {
+        let (length, rest) = bytes.split_first_chunk::<4>()?;
+        let (checksum, rest) = rest.split_first_chunk::<4>()?;
+        let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
+        let (frame, rest) = rest.split_at_checked(length)?;
+        if crc32fast::hash(frame) != u32::from_be_bytes(*checksum) {
+            return None;
+        }
+        bytes = rest;
+        let (index, frame) = frame.split_first_chunk::<8>()?;
+        let (before, frame) = frame.split_first_chunk::<32>()?;
+        let (batch, frame) = frame.split_first_chunk::<4>()?;
+        let batch = usize::try_from(u32::from_be_bytes(*batch)).ok()?;
+        let (batch, responses) = frame.split_at_checked(batch)?;
+        Some(FrameRef { index: u64::from_be_bytes(*index), before: *before, batch, responses })
+    })
+}
+
+fn name(place: usize) -> String {
+    format!("trail-{place}")
+}
+
+fn open(disk: &dyn Disk, path: &std::path::Path) -> io::Result<Box<dyn File>> {
+    disk.open(path).map_err(|error| match error {
+        OpenError::InUse => io::Error::new(io::ErrorKind::ResourceBusy, "a master has it open"),
+        OpenError::Io(error) => error,
+    })
+}

@@ -1,0 +1,88 @@
+//! Features that came with a later program. A command that an older one does not know is proposed
+//! only when every member has announced that it knows it; a member that finds one all the same
+//! (because it was taken back to an older program) stops, and says which it needs. Must not know
+//! what a feature is. Next: `database.rs`.
+//!
+//! Layout: a batch of commands above level 1 begins with one more field, `needs`, before those of
+//! [`Batch`]: whoever decodes it without a look at that ignores the field.
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use resources::time::Timestamp;
+
+use crate::adapter::codec::pack;
+use crate::error::ProposeError;
+use crate::machine::{Batch, Machine};
+
+/// How a batch begins that needs a level: a map of four, and the name of its first field.
+const STAMP: &[u8] = b"\x84\xa5needs";
+
+#[derive(Serialize)]
+struct Stamped<'a, C> {
+    needs: u32,
+    at: Timestamp,
+    wall: Timestamp,
+    commands: &'a [C],
+}
+
+/// What a batch needs of whoever applies it.
+fn needs<M: Machine>(batch: &Batch<M::Command>) -> u32 {
+    let needs = |command| M::needs(command).max(M::raises(command).unwrap_or_default());
+    batch.commands.iter().map(needs).max().unwrap_or_default().max(1)
+}
+
+/// The bytes of a batch.
+pub(crate) fn encode<M: Machine>(batch: &Batch<M::Command>) -> Bytes {
+    match needs::<M>(batch) {
+        1 => crate::adapter::codec::encode_batch(batch),
+        needs => {
+            let Batch { at, wall, commands } = batch;
+            pack(&Stamped { needs, at: *at, wall: *wall, commands }).into()
+        }
+    }
+}
+
+/// The level that the bytes of a batch need.
+pub(crate) fn needed(bytes: &[u8]) -> u32 {
+    let level = bytes.strip_prefix(STAMP).map(rmp_serde::from_read::<_, u32>);
+    level.map_or(1, |level| level.unwrap_or(u32::MAX))
+}
+
+/// Whether a batch may be proposed where `level` is in force and all members know `known`.
+pub(crate) fn check<M: Machine>(
+    batch: &Batch<M::Command>,
+    level: u32,
+    known: u32,
+) -> Result<(), ProposeError> {
+    for command in &batch.commands {
+        let (needs, has) = match M::raises(command) {
+            Some(raised) => (raised, known),
+            None => (M::needs(command), level),
+        };
+        if needs > has {
+            return Err(ProposeError::TooNew { needs, has });
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::adapter::codec;
+
+    /// Bytes that a released version wrote must decode for ever.
+    #[test]
+    fn golden_bytes_of_a_stamped_batch() {
+        let (at, wall) = (Timestamp::from_nanos(5), Timestamp::from_nanos(6));
+        let golden = b"\x84\xa5needs\x03\xa2at\x05\xa4wall\x06\xa8commands\x91\x07";
+        let stamped = pack(&Stamped { needs: 3, at, wall, commands: &[7_u64] });
+        assert_eq!(stamped, golden);
+        assert_eq!(needed(golden), 3);
+        let batch = Batch { at, wall, commands: vec![7] };
+        assert_eq!(codec::decode_batch::<u64>(golden).unwrap(), batch);
+        assert_eq!(needed(&codec::encode_batch(&batch)), 1);
+        assert_eq!(needed(b"\x84\xa5needs"), u32::MAX, "cut off");
+    }
+}

@@ -1,0 +1,116 @@
+//! Linearizable reads: a round of the leader's heartbeats proves that it still led when the read
+//! began (ReadIndex, Raft dissertation §6.4). Never a lease: fast failover gives leases up.
+//! The library gives the index; `network/confirmations.rs` gives the proof.
+//! Must not know what is read. Next: `failover.rs`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::ReadPolicy;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
+use openraft::vote::RaftLeaderId;
+use resources::id::{LogIndex, MasterId};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::adapter::types::{Raft, Types};
+use crate::error::ProposeError;
+use crate::machine::Machine;
+use crate::membership::peers::Members;
+
+type Answer = Result<LogIndex, ProposeError>;
+
+/// Where readers wait. One round serves every reader that came before the round began; those
+/// that come while it runs share the next one.
+#[derive(Clone)]
+pub(crate) struct Barrier {
+    waiting: mpsc::UnboundedSender<oneshot::Sender<Answer>>,
+}
+
+impl Barrier {
+    /// The barrier, and the task that serves it until the last handle is gone.
+    pub(crate) fn new<M: Machine>(
+        raft: Raft<M>,
+        members: Arc<Members>,
+        timeout: Duration,
+    ) -> (Self, impl Future<Output = ()> + Send) {
+        let (waiting, readers) = mpsc::unbounded_channel();
+        (Self { waiting }, serve(raft, members, timeout, readers))
+    }
+
+    /// Returns when everything that was committed before the call is applied here.
+    pub(crate) async fn pass(&self) -> Answer {
+        let (answer, passed) = oneshot::channel();
+        self.waiting.send(answer).map_err(|_| ProposeError::Stopped)?;
+        passed.await.map_err(|_| ProposeError::Stopped)?
+    }
+}
+
+async fn serve<M: Machine>(
+    raft: Raft<M>,
+    members: Arc<Members>,
+    timeout: Duration,
+    mut readers: mpsc::UnboundedReceiver<oneshot::Sender<Answer>>,
+) {
+    while let Some(first) = readers.recv().await {
+        let mut served = vec![first];
+        while let Ok(reader) = readers.try_recv() {
+            served.push(reader);
+        }
+        let answer = match tokio::time::timeout(timeout, round(&raft, &members)).await {
+            Ok(answer) => answer,
+            Err(_) => Err(ProposeError::NoQuorum),
+        };
+        for reader in served {
+            // A reader that gave up does not mind.
+            let _ = reader.send(answer.clone());
+        }
+    }
+}
+
+async fn round<M: Machine>(raft: &Raft<M>, members: &Members) -> Answer {
+    // Before the library is asked, so that the heartbeats which it sends for this read count.
+    let began = members.confirmations.now();
+    let linearizer =
+        raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(|error| refusal(&error))?;
+    let ready = linearizer.await_ready(raft).await.map_err(|_| ProposeError::Stopped)?;
+    let (index, term) =
+        (ready.read_log_id().index(), ready.read_log_id().committed_leader_id().term);
+    let mut metrics = raft.server_metrics();
+    loop {
+        let now = metrics.borrow_and_update().clone();
+        if !now.state.is_leader() || now.vote.leader_id().term() > term {
+            return Err(ProposeError::NotLeader { leader: now.current_leader.map(MasterId) });
+        }
+        let voters = now.membership_config.membership().get_joint_config();
+        tokio::select! {
+            biased;
+            () = members.confirmations.quorum(now.id, voters, term, began) => {
+                return Ok(LogIndex(index));
+            }
+            changed = metrics.changed() => changed.map_err(|_| ProposeError::Stopped)?,
+        }
+    }
+}
+
+fn refusal<M: Machine>(
+    error: &RaftError<Types<M>, LinearizableReadError<Types<M>>>,
+) -> ProposeError {
+    match error {
+        RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
+            not_leading(forward.leader_id, forward.reason)
+        }
+        RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => ProposeError::NoQuorum,
+        RaftError::Fatal(_) => ProposeError::Stopped,
+    }
+}
+
+/// Why a node that was asked does not lead, in our words.
+pub(crate) fn not_leading(leader: Option<u64>, reason: ForwardReason) -> ProposeError {
+    match reason {
+        ForwardReason::LeaseExpired => ProposeError::NoQuorum,
+        ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
+            ProposeError::NotLeader { leader: leader.map(MasterId) }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Who is right when members tell different digests of one entry. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::apply::state_machine::Digests;
+
+/// What the digests of the members say.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// All who told theirs told the same.
+    Agreed,
+    /// These members hold something else than a majority of the voters.
+    Diverged { members: Vec<u64>, right: Digests },
+    /// They differ, and no digest has a majority: nobody can say who is right.
+    Disputed,
+}
+
+/// Weighs what members told of one entry. Those who told nothing speak for nobody.
+pub(super) fn weigh(voters: &BTreeSet<u64>, told: &BTreeMap<u64, Digests>) -> Verdict {
+    let votes = |digests: &Digests| {
+        told.iter().filter(|(id, said)| voters.contains(id) && *said == digests).count()
+    };
+    let has_majority = |digests: &&Digests| votes(digests) * 2 > voters.len();
+    let Some(right) = told.values().find(has_majority) else {
+        let mut different = told.values();
+        let first = different.next();
+        return match different.all(|digests| Some(digests) == first) {
+            true => Verdict::Agreed,
+            false => Verdict::Disputed,
+        };
+    };
+    let members: Vec<u64> =
+        told.iter().filter(|(_, said)| *said != right).map(|(id, _)| *id).collect();
+    match members.is_empty() {
+        true => Verdict::Agreed,
+        false => Verdict::Diverged { members, right: right.clone() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::adapter::types::{CommittedLeaderId, LogId};
+
+    fn check(voters: &[u64], told: &[(u64, u8)], expected: Result<&[u64], ()>) {
+        let digests = |state| Digests {
+            at: LogId::new(CommittedLeaderId::new(1), 9),
+            chain: [7; 32],
+            state: [state; 32],
+        };
+        let told = told.iter().map(|(id, state)| (*id, digests(*state))).collect();
+        let found = match weigh(&voters.iter().copied().collect(), &told) {
+            Verdict::Agreed => Ok(Vec::new()),
+            Verdict::Diverged { members, right } => {
+                assert_eq!(right, digests(0));
+                Ok(members)
+            }
+            Verdict::Disputed => Err(()),
+        };
+        assert_eq!(found, expected.map(<[u64]>::to_vec), "{told:?}");
+    }
+
+    #[test]
+    fn majority_of_the_voters_is_right() {
+        check(&[1, 2, 3], &[(1, 0), (2, 0), (3, 0)], Ok(&[]));
+        check(&[1, 2, 3], &[(1, 0), (2, 0), (3, 1)], Ok(&[3]));
+        check(&[1, 2, 3], &[(1, 1), (2, 0), (3, 0)], Ok(&[1]));
+        check(&[1, 2, 3], &[(1, 0), (2, 0)], Ok(&[]));
+        check(&[1, 2, 3], &[(1, 0), (2, 1)], Err(()));
+        check(&[1, 2, 3], &[(1, 0), (2, 1), (3, 2)], Err(()));
+        check(&[1, 2, 3, 4], &[(1, 0), (2, 0), (3, 1), (4, 1)], Err(()));
+        check(&[1, 2, 3, 4, 5], &[(1, 0), (2, 1), (3, 0), (4, 2), (5, 0)], Ok(&[2, 4]));
+        check(&[1], &[(1, 0)], Ok(&[]));
+    }
+
+    #[test]
+    fn learners_are_judged_and_do_not_judge() {
+        check(&[1, 2, 3], &[(1, 0), (2, 0), (4, 1)], Ok(&[4]));
+        check(&[1, 2, 3], &[(1, 0), (4, 1), (5, 1)], Err(()));
+        check(&[1], &[(1, 0), (2, 1), (3, 1)], Ok(&[2, 3]));
+    }
+}

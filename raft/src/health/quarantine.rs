@@ -1,0 +1,155 @@
+//! Whether the own state was found to differ from that of a majority. Then nobody may read it,
+//! and this node neither votes nor leads until it is rebuilt. Outlives a restart. Must not know
+//! how a difference is found. Next: `divergence.rs`.
+//!
+//! Layout of the file: the line `holdfast quarantine 1`, then one line with the index and the two
+//! digests in hexadecimal. It is there as long as the quarantine lasts.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use resources::id::LogIndex;
+use tokio::sync::watch;
+
+use crate::adapter::env::{Disk, Environment, OpenError};
+use crate::snapshot::store::Checksum;
+
+/// Name of the file.
+const FILE: &str = "quarantine";
+const MAGIC: &str = "holdfast quarantine 1";
+
+/// A state that is not that of the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Diverged {
+    /// Where it was found.
+    pub index: LogIndex,
+    /// The own digest there: of the log's commands and answers, or, when those are equal, of the
+    /// whole state.
+    pub ours: [u8; 32],
+    /// The same of a majority.
+    pub theirs: [u8; 32],
+}
+
+pub(crate) struct Quarantine {
+    path: PathBuf,
+    disk: Arc<dyn Disk>,
+    found: watch::Sender<Option<Diverged>>,
+}
+
+impl Quarantine {
+    /// As it was when the directory was last used.
+    pub(crate) fn open(environment: &Environment, dir: &Path) -> io::Result<Self> {
+        let (path, disk) = (dir.join(FILE), environment.disk.clone());
+        let found = match disk.holds_data(&path)? {
+            true => Some(read(disk.as_ref(), &path)?),
+            false => None,
+        };
+        Ok(Self { path, disk, found: watch::Sender::new(found) })
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.found.borrow().is_some()
+    }
+
+    pub(crate) fn found(&self) -> Option<Diverged> {
+        *self.found.borrow()
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<Option<Diverged>> {
+        self.found.subscribe()
+    }
+
+    /// Begins at once, and then makes sure that a restart does not end it.
+    pub(crate) fn begin(&self, found: Diverged) {
+        self.found.send_replace(Some(found));
+        let (ours, theirs) = (hex(&found.ours), hex(&found.theirs));
+        tracing::error!(
+            index = found.index.0,
+            ours,
+            theirs,
+            "the state of this master differs from that of the majority: it is not read any more, \
+             and rebuilt from the leader's snapshot"
+        );
+        let text = format!("{MAGIC}\n{} {ours} {theirs}\n", found.index);
+        if let Err(error) = write(self.disk.as_ref(), &self.path, text.as_bytes()) {
+            tracing::warn!(%error, "the quarantine was not written down");
+        }
+    }
+
+    /// The state was replaced.
+    pub(crate) fn end(&self) {
+        if self.found.send_replace(None).is_none() {
+            return;
+        }
+        // If it comes back after a power cut, the state is replaced once more.
+        if let Err(error) = self.disk.remove(&self.path) {
+            tracing::warn!(%error, "the note of the quarantine was not removed");
+        }
+        tracing::info!("the state of this master was rebuilt: it takes part again");
+    }
+}
+
+fn write(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let file = open(disk, path)?;
+    file.set_len(0)?;
+    file.write(0, bytes)?;
+    file.sync_data()
+}
+
+fn open(disk: &dyn Disk, path: &Path) -> io::Result<Box<dyn crate::adapter::env::File>> {
+    disk.open(path).map_err(|error| match error {
+        OpenError::InUse => io::ErrorKind::ResourceBusy.into(),
+        OpenError::Io(error) => error,
+    })
+}
+
+/// What cannot be read was cut off; that there is a file says enough.
+fn read(disk: &dyn Disk, path: &Path) -> io::Result<Diverged> {
+    let file = open(disk, path)?;
+    let length = usize::try_from(file.len()?.min(1024)).unwrap_or_default();
+    let mut bytes = vec![0; length];
+    file.read(0, &mut bytes)?;
+    Ok(parse(&String::from_utf8_lossy(&bytes)).unwrap_or_default())
+}
+
+fn parse(text: &str) -> Option<Diverged> {
+    let (_, line) = text.split_once('\n').filter(|(magic, _)| *magic == MAGIC)?;
+    let mut words = line.split_whitespace();
+    let index = LogIndex(words.next()?.parse().ok()?);
+    Some(Diverged { index, ours: unhex(words.next()?)?, theirs: unhex(words.next()?)? })
+}
+
+fn hex(bytes: &Checksum) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn unhex(text: &str) -> Option<Checksum> {
+    let bytes: Option<Vec<u8>> = (0..text.len() / 2)
+        .map(|at| u8::from_str_radix(text.get(at * 2..at * 2 + 2)?, 16).ok())
+        .collect();
+    bytes?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quarantine_outlives_a_restart() {
+        let (environment, dir) = (Environment::os(), tempfile::tempdir().unwrap());
+        let open = || Quarantine::open(&environment, dir.path()).unwrap();
+        let found = Diverged { index: LogIndex(7), ours: [1; 32], theirs: [0xfe; 32] };
+        let quarantine = open();
+        assert!(!quarantine.is_on());
+        quarantine.begin(found);
+        drop(quarantine);
+        let quarantine = open();
+        assert_eq!(quarantine.found(), Some(found));
+        quarantine.end();
+        assert!(!quarantine.is_on() && !open().is_on());
+        // A note that a power cut left behind half-written is one all the same.
+        std::fs::write(dir.path().join(FILE), "holdfast quar").unwrap();
+        assert_eq!(open().found(), Some(Diverged::default()));
+    }
+}

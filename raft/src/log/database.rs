@@ -1,0 +1,231 @@
+//! The embedded database: opening a file with all its checks, and errors in our words. Must not
+//! know what the tables hold. Next: `log_store.rs`.
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use redb::{Builder, Database, DatabaseError, StorageBackend, StorageError};
+
+use crate::adapter::codec::Undecodable;
+use crate::adapter::env::{Disk, File, OpenError};
+use crate::error::StartError;
+
+/// Pages kept in memory. What is read again and again, the log and the state keep themselves; the
+/// database's own default would hold a gigabyte.
+const CACHE_BYTES: usize = 4 << 20;
+/// A file that was large once stays so: a single page in use at its end is enough. At the start it
+/// is compacted if it is longer than this, and than so many times what it holds.
+const COMPACTED_FROM_BYTES: u64 = 256 << 20;
+const COMPACTED_FROM_TIMES: u64 = 4;
+/// Bytes after which a file is synced in the middle of a transaction. A sync of the journal waits
+/// for what the disk has been given before it: behind a whole snapshot it would count as a stall,
+/// and cost the leader its office.
+const UNSYNCED_BYTES_MAX: usize = 4 << 20;
+
+/// A file of our environment, in the database's terms. The lock against a second process is
+/// taken by the environment when it opens the file.
+#[derive(Debug)]
+struct Backend {
+    file: Box<dyn File>,
+    /// Bytes written since the last sync.
+    unsynced: AtomicUsize,
+}
+
+impl Backend {
+    fn new(file: Box<dyn File>) -> Self {
+        Self { file, unsynced: AtomicUsize::new(0) }
+    }
+}
+
+impl StorageBackend for Backend {
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.file.read(offset, out)
+    }
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+    fn sync_data(&self) -> io::Result<()> {
+        self.unsynced.store(0, Ordering::Relaxed);
+        self.file.sync_data()
+    }
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.file.write(offset, data)?;
+        let unsynced = self.unsynced.fetch_add(data.len(), Ordering::Relaxed) + data.len();
+        if unsynced >= UNSYNCED_BYTES_MAX { self.sync_data() } else { Ok(()) }
+    }
+}
+
+/// Opens a database, or makes one. Every page is checked against its checksum: without that a
+/// damaged file could panic, or lie, long after the start.
+pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError> {
+    let io = |source| StartError::Io { path: path.to_owned(), source };
+    if !disk.holds_data(path).map_err(io)? {
+        // Under another name until it is complete: a power cut on the way must not leave a file
+        // that looks like a damaged one.
+        let unfinished = path.with_extension("new");
+        let file = open_file(disk, &unfinished)?;
+        file.set_len(0).map_err(io)?;
+        let created = Builder::new().create_with_backend(Backend::new(file));
+        let closed = created.and_then(Database::close);
+        closed.map_err(|error| refusal(&unfinished, error))?;
+        disk.rename(&unfinished, path).map_err(io)?;
+    }
+    let checked = |file| {
+        Builder::new()
+            .set_cache_size(CACHE_BYTES)
+            .set_check_integrity_on_open(true)
+            .create_with_backend(Backend::new(file))
+            .map_err(|error| refusal(path, error))
+    };
+    let file = open_file(disk, path)?;
+    let length = file.len().map_err(io)?;
+    let mut database = checked(file)?;
+    if length <= COMPACTED_FROM_BYTES {
+        return Ok(database);
+    }
+    match compact(&mut database, path, length) {
+        Ok(()) => Ok(database),
+        Err(redb::Error::Io(error)) if error.kind() == io::ErrorKind::StorageFull => {
+            tracing::warn!(file = %path.display(), "there is no room to compact a file");
+            drop(database);
+            checked(open_file(disk, path)?)
+        }
+        Err(error) => Err(io(io::Error::other(error.to_string()))),
+    }
+}
+
+/// Shortens a file of this length if most of it is free, by transactions like any other.
+fn compact(database: &mut Database, path: &Path, length: u64) -> Result<(), redb::Error> {
+    let look = database.begin_write()?;
+    let stats = look.stats()?;
+    look.abort()?;
+    let held = stats.allocated_pages() * stats.page_size() as u64;
+    if length > held * COMPACTED_FROM_TIMES {
+        tracing::info!(file = %path.display(), length, held, "compacting");
+        database.compact()?;
+    }
+    Ok(())
+}
+
+/// A file of the log, in our errors.
+pub(crate) fn open_file(disk: &dyn Disk, path: &Path) -> Result<Box<dyn File>, StartError> {
+    disk.open(path).map_err(|error| match error {
+        OpenError::InUse => StartError::InUse { path: path.to_owned() },
+        OpenError::Io(source) => StartError::Io { path: path.to_owned(), source },
+    })
+}
+
+fn refusal(path: &Path, error: DatabaseError) -> StartError {
+    match error {
+        DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch => {
+            StartError::InUse { path: path.to_owned() }
+        }
+        DatabaseError::Storage(StorageError::Io(source))
+            if !matches!(
+                source.kind(),
+                io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+            ) =>
+        {
+            StartError::Io { path: path.to_owned(), source }
+        }
+        other => corrupt(path, other),
+    }
+}
+
+/// A file whose content this program cannot use.
+pub(crate) fn corrupt(path: &Path, reason: impl ToString) -> StartError {
+    StartError::Corrupt { path: path.to_owned(), reason: reason.to_string() }
+}
+
+/// Any error of the database while it runs.
+pub(crate) fn io_error(error: impl Into<redb::Error>) -> io::Error {
+    match error.into() {
+        redb::Error::Io(error) => error,
+        other => io::Error::other(other),
+    }
+}
+
+/// Bytes that were readable when they were written.
+pub(crate) fn invalid_data(error: Undecodable) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
+    use redb::{ReadableDatabase as _, TableDefinition};
+
+    use super::*;
+    use crate::adapter::env::Environment;
+
+    const ROWS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("rows");
+
+    /// Counts the bytes that were written before each sync.
+    #[derive(Debug)]
+    struct Counting(Box<dyn File>, Arc<Mutex<Vec<usize>>>);
+
+    impl File for Counting {
+        fn len(&self) -> io::Result<u64> {
+            self.0.len()
+        }
+        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+            self.0.read(offset, out)
+        }
+        fn set_len(&self, len: u64) -> io::Result<()> {
+            self.0.set_len(len)
+        }
+        fn sync_data(&self) -> io::Result<()> {
+            self.1.lock().push(0);
+            Ok(())
+        }
+        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+            *self.1.lock().last_mut().unwrap() += data.len();
+            self.0.write(offset, data)
+        }
+    }
+
+    #[test]
+    fn a_large_transaction_reaches_the_disk_in_steps() {
+        let (folder, steps) = (tempfile::tempdir().unwrap(), Arc::new(Mutex::new(vec![0])));
+        let file = Environment::os().disk.open(&folder.path().join("snapshot")).unwrap();
+        let backend = Backend::new(Box::new(Counting(file, Arc::clone(&steps))));
+        let database = Builder::new().create_with_backend(backend).unwrap();
+        let (write, row) = (database.begin_write().unwrap(), vec![7; 100_000]);
+        for key in 0..200 {
+            write.open_table(ROWS).unwrap().insert(key, &row[..]).unwrap();
+        }
+        write.commit().unwrap();
+        let steps = steps.lock().clone();
+        assert!(steps.iter().sum::<usize>() > 4 * UNSYNCED_BYTES_MAX);
+        assert!(steps.iter().all(|bytes| *bytes < 2 * UNSYNCED_BYTES_MAX), "{steps:?}");
+    }
+
+    #[test]
+    fn l18_a_file_that_is_mostly_free_is_compacted() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, row) = (folder.path().join("log"), vec![7; 100_000]);
+        let mut database = open(Environment::os().disk.as_ref(), &path).unwrap();
+        let write = database.begin_write().unwrap();
+        for key in 0..100 {
+            write.open_table(ROWS).unwrap().insert(key, &row[..]).unwrap();
+        }
+        write.commit().unwrap();
+        let write = database.begin_write().unwrap();
+        write.open_table(ROWS).unwrap().retain(|key, _| key == 99).unwrap();
+        write.commit().unwrap();
+        database.begin_write().unwrap().commit().unwrap();
+
+        let length = || std::fs::metadata(&path).unwrap().len();
+        assert!(length() > 8 << 20);
+        compact(&mut database, &path, length()).unwrap();
+        assert!(length() < 4 << 20);
+        let rows = database.begin_read().unwrap().open_table(ROWS).unwrap();
+        assert_eq!(rows.get(99).unwrap().unwrap().value(), row);
+    }
+}

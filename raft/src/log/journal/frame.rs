@@ -1,0 +1,230 @@
+//! Groups of records in the bytes of a segment, and how they are found again. Must not know
+//! files. Next: `recovery.rs`.
+//!
+//! A segment is a file of zeros that was written once, so that later writes change no metadata.
+//! Its first block holds, big endian: magic (16 bytes), version (4), the number of the journal
+//! (8), the segment's slot (4), CRC-32 of the block without these 4 bytes (4), zeros to 4096.
+//!
+//! Behind it stand frames, each at a multiple of 8: magic (4 bytes), length of the payload (4),
+//! generation (8), sequence (8), kind (4), CRC-32 of the payload (4), zeros (4), CRC-32 (4), then
+//! the payload, then zeros to the next multiple of 8. The last checksum covers the number of the
+//! journal, the frame's offset and the head before it, so bytes of another file, of another
+//! place, or of an earlier use of the segment (which had a lower generation) are no frame.
+//!
+//! A frame of kind 1 is a group: records, written with one write and one sync. One of kind 2 is a
+//! seal: it has no payload, is not synced, and says that everything up to its sequence was. The
+//! next group takes its place.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::record::Record;
+use crate::adapter::codec;
+use crate::adapter::codec::Undecodable;
+
+/// The first block of a segment.
+pub(super) const BLOCK: usize = 4096;
+/// Version of the segments that this program writes, and the highest that it reads.
+const VERSION: u32 = 1;
+const FILE_MAGIC: &[u8; 16] = b"holdfast journal";
+const FRAME_MAGIC: [u8; 4] = *b"HFjg";
+pub(super) const HEAD: usize = 40;
+const ALIGNMENT: usize = 8;
+
+/// Where a frame stands, which is part of what it is.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Place {
+    pub(super) journal: u64,
+    pub(super) generation: u64,
+    pub(super) offset: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Group,
+    Seal,
+}
+
+impl Kind {
+    fn number(self) -> u32 {
+        match self {
+            Self::Group => 1,
+            Self::Seal => 2,
+        }
+    }
+}
+
+/// A whole frame in a segment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Frame {
+    pub(super) generation: u64,
+    pub(super) sequence: u64,
+    pub(super) kind: Kind,
+    pub(super) payload: Range<usize>,
+}
+
+/// The first block of a segment.
+pub(super) fn block(journal: u64, slot: u32) -> Vec<u8> {
+    let mut block = FILE_MAGIC.to_vec();
+    block.extend_from_slice(&VERSION.to_be_bytes());
+    block.extend_from_slice(&journal.to_be_bytes());
+    block.extend_from_slice(&slot.to_be_bytes());
+    let place = block.len();
+    block.resize(BLOCK, 0);
+    let checksum = crc32fast::hash(&block).to_be_bytes();
+    block[place..place + 4].copy_from_slice(&checksum);
+    block
+}
+
+/// Whether the first block of a segment is what was written.
+pub(super) fn check_block(found: &[u8], journal: u64, slot: u32) -> Result<(), Undecodable> {
+    let wrong = |what| Err(Undecodable::Segment(what));
+    let Some(found) = found.get(..BLOCK) else { return wrong("it is cut") };
+    if found[..16] != *FILE_MAGIC {
+        return wrong("it is no segment of a journal");
+    }
+    let version = found[16..20].try_into().expect("a version has 4 bytes");
+    codec::check_version(u32::from_be_bytes(version), VERSION)?;
+    if found == block(journal, slot) {
+        return Ok(());
+    }
+    let mut cleared = found.to_vec();
+    let checksum: Vec<u8> = cleared.splice(32..36, [0; 4]).collect();
+    match crc32fast::hash(&cleared).to_be_bytes() == checksum[..] {
+        true => wrong("it belongs to another log"),
+        false => wrong("its first block is damaged"),
+    }
+}
+
+/// Starts a group in `out`, which is complete after [`finish`].
+pub(super) fn begin(out: &mut Vec<u8>, records: &[Record]) {
+    out.clear();
+    out.resize(HEAD, 0);
+    for record in records {
+        record.put(out);
+    }
+}
+
+/// Fills in the head of what [`begin`] has begun.
+pub(super) fn finish(out: &mut Vec<u8>, place: Place, sequence: u64, kind: Kind) {
+    let length = u32::try_from(out.len() - HEAD).expect("groups are bounded by their queue");
+    let payload = crc32fast::hash(&out[HEAD..]);
+    let mut head = Vec::with_capacity(HEAD);
+    head.extend_from_slice(&FRAME_MAGIC);
+    head.extend_from_slice(&length.to_be_bytes());
+    head.extend_from_slice(&place.generation.to_be_bytes());
+    head.extend_from_slice(&sequence.to_be_bytes());
+    head.extend_from_slice(&kind.number().to_be_bytes());
+    head.extend_from_slice(&payload.to_be_bytes());
+    head.extend_from_slice(&[0; 4]);
+    head.extend_from_slice(&head_checksum(place.journal, place.offset, &head).to_be_bytes());
+    out[..HEAD].copy_from_slice(&head);
+    out.resize(out.len().next_multiple_of(ALIGNMENT), 0);
+}
+
+fn head_checksum(journal: u64, offset: u64, head: &[u8]) -> u32 {
+    let mut hash = crc32fast::Hasher::new();
+    hash.update(&journal.to_be_bytes());
+    hash.update(&offset.to_be_bytes());
+    hash.update(head);
+    hash.finalize()
+}
+
+/// All whole frames of a segment, of whatever generation, in the order of their places. What is
+/// damaged is skipped: the next frame is looked for at each multiple of 8 behind it.
+pub(super) fn frames(segment: &[u8], journal: u64) -> Vec<Frame> {
+    let (mut found, mut offset) = (Vec::new(), BLOCK);
+    while offset + HEAD <= segment.len() {
+        match frame(segment, journal, offset) {
+            Some(frame) => {
+                offset = frame.payload.end.next_multiple_of(ALIGNMENT);
+                found.push(frame);
+            }
+            None => offset += ALIGNMENT,
+        }
+    }
+    found
+}
+
+fn frame(segment: &[u8], journal: u64, offset: usize) -> Option<Frame> {
+    let head = segment.get(offset..offset + HEAD)?;
+    if head[..4] != FRAME_MAGIC {
+        return None;
+    }
+    let short = |at: usize| u32::from_be_bytes(head[at..at + 4].try_into().expect("4 bytes"));
+    let long = |at: usize| u64::from_be_bytes(head[at..at + 8].try_into().expect("8 bytes"));
+    if head_checksum(journal, offset as u64, &head[..HEAD - 4]) != short(36) {
+        return None;
+    }
+    let kind = match short(24) {
+        1 => Kind::Group,
+        2 => Kind::Seal,
+        _ => return None,
+    };
+    let start = offset + HEAD;
+    let payload = start..start.checked_add(usize::try_from(short(4)).ok()?)?;
+    let is_whole = crc32fast::hash(segment.get(payload.clone())?) == short(28);
+    is_whole.then_some(Frame { generation: long(8), sequence: long(16), kind, payload })
+}
+
+/// The records of a frame.
+pub(super) fn records(segment: &Bytes, frame: &Frame) -> Result<Vec<Record>, Undecodable> {
+    Record::take_all(segment.slice(frame.payload.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLACE: Place = Place { journal: 5, generation: 3, offset: BLOCK as u64 };
+
+    fn segment(sequence: u64) -> Vec<u8> {
+        let mut group = Vec::new();
+        begin(&mut group, &[Record::Truncate { first: 9 }]);
+        finish(&mut group, PLACE, sequence, Kind::Group);
+        [block(5, 1), group, vec![0; 64]].concat()
+    }
+
+    /// Bytes that a released version wrote must be read for ever.
+    #[test]
+    fn golden_bytes_of_a_segment() {
+        let segment = segment(12);
+        let golden = b"holdfast journal\0\0\0\x01\0\0\0\0\0\0\0\x05\0\0\0\x01\x6b\x42\x03\x80\0\0";
+        assert_eq!(segment[..golden.len()], *golden);
+        let golden = b"HFjg\0\0\0\x0d\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x0c\0\0\0\x01\
+            \xcb\x62\x92\xe8\0\0\0\0\x1f\x6e\xc3\xb6\x03\0\0\0\0\0\0\0\0\0\0\0\x09\0\0\0";
+        assert_eq!(segment[BLOCK..BLOCK + golden.len()], *golden);
+    }
+
+    #[test]
+    fn frames_belong_to_their_journal_and_place() {
+        let segment = segment(12);
+        let found = frames(&segment, 5);
+        let payload = BLOCK + HEAD..BLOCK + HEAD + 13;
+        let expected = Frame { generation: 3, sequence: 12, kind: Kind::Group, payload };
+        assert_eq!(found, [expected]);
+        let read = records(&segment.clone().into(), &found[0]);
+        assert_eq!(read, Ok(vec![Record::Truncate { first: 9 }]));
+        assert_eq!(frames(&segment, 6), []);
+        let mut moved = segment.clone();
+        moved.splice(BLOCK..BLOCK, [0; 8]);
+        assert_eq!(frames(&moved, 5), []);
+    }
+
+    #[test]
+    fn first_block_is_told_apart() {
+        let good = block(5, 1);
+        check_block(&good, 5, 1).unwrap();
+        check_block(&good, 5, 0).unwrap_err();
+        check_block(&good, 6, 1).unwrap_err();
+        for place in 0..BLOCK {
+            let mut flipped = good.clone();
+            flipped[place] ^= 1;
+            check_block(&flipped, 5, 1).unwrap_err();
+        }
+        let newer = [&good[..16], &2_u32.to_be_bytes(), &good[20..]].concat();
+        let found = check_block(&newer, 5, 1);
+        assert_eq!(found, Err(Undecodable::Version { found: 2, known: 1 }));
+    }
+}

@@ -1,0 +1,179 @@
+//! One change of the log, in the bytes in which the journal keeps it. Must not know files.
+//! Next: `frame.rs`.
+//!
+//! Layout, all numbers big endian: kind (1 byte), length of the body (4 bytes), a number
+//! (8 bytes), body. By kind the number and the body are
+//! - 1, entry: its index; a `holdfast.raft.Entry`;
+//! - 2, vote: 0; a `holdfast.raft.Vote`;
+//! - 3, truncation: the first index that goes; nothing;
+//! - 4, purge: the last index that goes; its `holdfast.raft.LogId`;
+//! - 5, committed position: 0; a `holdfast.raft.LogId`;
+//! - 6, row of `raft_meta`: length of the key; key and row.
+
+use bytes::Bytes;
+
+use crate::adapter::codec::Undecodable;
+
+const HEAD: usize = 13;
+
+/// One change of the log, in the order in which the changes were decided.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Record {
+    Entry {
+        index: u64,
+        row: Bytes,
+    },
+    Vote(Bytes),
+    /// Drops `first` and everything after it.
+    Truncate {
+        first: u64,
+    },
+    /// Drops everything up to `last`, and remembers its id: without it a restart would look for
+    /// entries that are gone.
+    Purge {
+        last: u64,
+        id: Bytes,
+    },
+    Committed(Bytes),
+    /// A row of `raft_meta`.
+    Meta {
+        key: Bytes,
+        row: Bytes,
+    },
+}
+
+impl Record {
+    /// Bytes that it takes in the journal.
+    pub(crate) fn len(&self) -> usize {
+        HEAD + match self {
+            Self::Entry { row, .. } => row.len(),
+            Self::Vote(row) | Self::Committed(row) | Self::Purge { id: row, .. } => row.len(),
+            Self::Truncate { .. } => 0,
+            Self::Meta { key, row } => key.len() + row.len(),
+        }
+    }
+
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        let (kind, number, parts): (u8, u64, [&[u8]; 2]) = match self {
+            Self::Entry { index, row } => (1, *index, [row, &[]]),
+            Self::Vote(row) => (2, 0, [row, &[]]),
+            Self::Truncate { first } => (3, *first, [&[], &[]]),
+            Self::Purge { last, id } => (4, *last, [id, &[]]),
+            Self::Committed(id) => (5, 0, [id, &[]]),
+            Self::Meta { key, row } => (6, key.len() as u64, [key, row]),
+        };
+        let length = parts[0].len() + parts[1].len();
+        let length = u32::try_from(length).expect("an entry fits into a message to a peer");
+        out.push(kind);
+        out.extend_from_slice(&length.to_be_bytes());
+        out.extend_from_slice(&number.to_be_bytes());
+        out.extend_from_slice(parts[0]);
+        out.extend_from_slice(parts[1]);
+    }
+
+    /// The records of a group.
+    pub(super) fn take_all(mut bytes: Bytes) -> Result<Vec<Self>, Undecodable> {
+        let mut records = Vec::new();
+        while !bytes.is_empty() {
+            records.push(Self::take(&mut bytes)?);
+        }
+        Ok(records)
+    }
+
+    fn take(bytes: &mut Bytes) -> Result<Self, Undecodable> {
+        let short = || Undecodable::Encoding("a record of the journal is cut".to_owned());
+        let head: [u8; HEAD] = match bytes.get(..HEAD) {
+            Some(head) => head.try_into().expect("it has this length"),
+            None => return Err(short()),
+        };
+        let [kind, length @ .., _, _, _, _, _, _, _, _] = head;
+        let number = head[5..].try_into().expect("8 bytes are left");
+        let (length, number) = (u32::from_be_bytes(length) as usize, u64::from_be_bytes(number));
+        if bytes.len() - HEAD < length {
+            return Err(short());
+        }
+        let mut body = bytes.split_to(HEAD + length).split_off(HEAD);
+        Ok(match kind {
+            1 => Self::Entry { index: number, row: body },
+            2 => Self::Vote(body),
+            3 => Self::Truncate { first: number },
+            4 => Self::Purge { last: number, id: body },
+            5 => Self::Committed(body),
+            6 => {
+                let key = usize::try_from(number).ok().filter(|key| *key <= body.len());
+                let key = body.split_to(key.ok_or_else(short)?);
+                Self::Meta { key, row: body }
+            }
+            other => {
+                return Err(Undecodable::Encoding(format!("records of kind {other} are unknown")));
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::damage_tests::damage::{bounded, config, damaged};
+
+    fn all() -> Vec<Record> {
+        let bytes = Bytes::from_static;
+        vec![
+            Record::Entry { index: 7, row: bytes(b"row") },
+            Record::Vote(bytes(b"v")),
+            Record::Truncate { first: 8 },
+            Record::Purge { last: 6, id: bytes(b"id") },
+            Record::Committed(bytes(b"c")),
+            Record::Meta { key: bytes(b"key"), row: bytes(b"value") },
+        ]
+    }
+
+    /// Bytes that a released version wrote must decode for ever.
+    #[test]
+    fn golden_bytes_of_records() {
+        let mut found = Vec::new();
+        for record in all() {
+            let before = found.len();
+            record.put(&mut found);
+            assert_eq!(found.len() - before, record.len());
+        }
+        let golden = b"\x01\0\0\0\x03\0\0\0\0\0\0\0\x07row\
+            \x02\0\0\0\x01\0\0\0\0\0\0\0\0v\
+            \x03\0\0\0\0\0\0\0\0\0\0\0\x08\
+            \x04\0\0\0\x02\0\0\0\0\0\0\0\x06id\
+            \x05\0\0\0\x01\0\0\0\0\0\0\0\0c\
+            \x06\0\0\0\x08\0\0\0\0\0\0\0\x03keyvalue";
+        assert_eq!(found, golden);
+        assert_eq!(Record::take_all(Bytes::from_static(golden)).unwrap(), all());
+    }
+
+    proptest! {
+        #![proptest_config(config())]
+
+        #[test]
+        fn damaged_records(bytes in damaged(all().iter().map(|record| {
+            let mut bytes = Vec::new();
+            record.put(&mut bytes);
+            bytes
+        }).collect())) {
+            if let Ok(records) = bounded(|| Record::take_all(bytes.into())) {
+                let mut written = Vec::new();
+                records.iter().for_each(|record| record.put(&mut written));
+                prop_assert_eq!(Record::take_all(written.into()).unwrap(), records);
+            }
+        }
+    }
+
+    #[test]
+    fn cut_and_unknown_records_are_refused() {
+        let mut bytes = Vec::new();
+        all()[5].put(&mut bytes);
+        for length in 1..bytes.len() {
+            Record::take_all(bytes[..length].to_vec().into()).unwrap_err();
+        }
+        bytes[0] = 7;
+        Record::take_all(bytes.into()).unwrap_err();
+    }
+}

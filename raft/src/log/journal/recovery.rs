@@ -1,0 +1,218 @@
+//! Recovers the journal when a node starts.
+//!
+//! A group is begun only after the one before it was synced. So everything behind the last whole
+//! group is what a power cut took before it was promised; whatever is missing before it, or
+//! before a seal, was promised, and its loss is damage that no start may hide.
+
+use bytes::Bytes;
+
+use super::frame::{self, Kind};
+use super::{Mark, Record, SEGMENTS};
+
+/// Why the journal cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Damage {
+    pub(super) slot: usize,
+    pub(super) reason: String,
+    /// The records before it, and their last group; none when the journal is not this log's.
+    pub(super) whole: Option<(Vec<Record>, u64)>,
+}
+
+/// The records behind `mark`, and the last group that they come from.
+pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), Damage> {
+    let newest = mark.generations.iter().max().copied().unwrap_or_default();
+    let (mut found, mut records) = (Vec::new(), Vec::new());
+    for (slot, image) in images.iter().enumerate() {
+        for frame in frame::frames(image, mark.journal) {
+            if frame.generation > newest {
+                let reason = "it is newer than the log beside it, which is an old copy".to_owned();
+                return Err(Damage { slot, reason, whole: None });
+            }
+            if frame.generation == mark.generations[slot] {
+                found.push((slot, frame));
+            }
+        }
+    }
+    // Stable, so that the frames of a segment stay in the order of their places.
+    found.sort_by_key(|(_, frame)| frame.generation);
+    let mut last = mark.applied;
+    for (mut slot, frame) in found {
+        let next = last + 1;
+        let reason = match frame.kind {
+            Kind::Group if frame.sequence <= mark.applied => continue,
+            Kind::Group if frame.sequence == next => match frame::records(&images[slot], &frame) {
+                Ok(group) => {
+                    records.extend(group);
+                    last = next;
+                    continue;
+                }
+                Err(error) => error.to_string(),
+            },
+            Kind::Group => {
+                // A gap before the first frame of a segment is at the end of the other one.
+                if frame.payload.start == frame::BLOCK + frame::HEAD {
+                    slot = (slot + 1) % SEGMENTS;
+                }
+                format!("group {next} is damaged or gone, group {} is whole", frame.sequence)
+            }
+            Kind::Seal if frame.sequence > last => {
+                format!("group {next} is damaged, and it was synced")
+            }
+            Kind::Seal => continue,
+        };
+        return Err(Damage { slot, reason, whole: Some((records, last)) });
+    }
+    Ok((records, last))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::journal::frame::{BLOCK, Place};
+
+    const JOURNAL: u64 = 7;
+    const SIZE: usize = BLOCK + 1024;
+
+    /// A segment in memory, written as the journal writes it.
+    struct Slot {
+        image: Vec<u8>,
+        end: usize,
+    }
+
+    impl Slot {
+        fn new() -> Self {
+            let mut image = frame::block(JOURNAL, 0);
+            image.resize(SIZE, 0);
+            Self { image, end: BLOCK }
+        }
+
+        fn put(&mut self, generation: u64, sequence: u64, kind: Kind) -> usize {
+            let place = Place { journal: JOURNAL, generation, offset: self.end as u64 };
+            let records = [Record::Entry { index: sequence, row: vec![0xAA; 30].into() }];
+            let mut bytes = Vec::new();
+            frame::begin(&mut bytes, if kind == Kind::Group { &records } else { &[] });
+            frame::finish(&mut bytes, place, sequence, kind);
+            let end = self.end + bytes.len();
+            self.image[self.end..end].copy_from_slice(&bytes);
+            end
+        }
+
+        fn group(&mut self, generation: u64, sequence: u64) {
+            self.end = self.put(generation, sequence, Kind::Group);
+        }
+
+        fn groups(generation: u64, sequences: std::ops::RangeInclusive<u64>) -> Self {
+            let mut slot = Self::new();
+            sequences.for_each(|sequence| slot.group(generation, sequence));
+            slot
+        }
+
+        /// The next use of the segment; what it held stays until it is written over.
+        fn again(mut self) -> Self {
+            self.end = BLOCK;
+            self
+        }
+    }
+
+    fn mark(applied: u64, generations: [u64; 2]) -> Mark {
+        Mark { journal: JOURNAL, applied, generations }
+    }
+
+    /// The groups behind the mark.
+    fn read(one: &[u8], two: &[u8], mark: &Mark) -> Result<Vec<u64>, Damage> {
+        let images = [Bytes::copy_from_slice(one), Bytes::copy_from_slice(two)];
+        let (records, last) = tail(&images, mark)?;
+        let index = |record: &Record| match record {
+            Record::Entry { index, .. } => *index,
+            other => panic!("{other:?}"),
+        };
+        let found: Vec<u64> = records.iter().map(index).collect();
+        assert_eq!(last, found.last().copied().unwrap_or(mark.applied));
+        Ok(found)
+    }
+
+    #[test]
+    fn groups_go_on_in_the_other_segment() {
+        let (one, two) = (Slot::groups(3, 1..=4), Slot::groups(4, 5..=6));
+        let both = |mark: &Mark| read(&one.image, &two.image, mark);
+        assert_eq!(both(&mark(0, [3, 4])), Ok(vec![1, 2, 3, 4, 5, 6]));
+        assert_eq!(both(&mark(4, [3, 4])), Ok(vec![5, 6]));
+        assert_eq!(both(&mark(6, [3, 4])), Ok(vec![]));
+        // The first one was given its next generation, and nothing was written to it yet.
+        assert_eq!(both(&mark(4, [5, 4])), Ok(vec![5, 6]));
+        let mut again = Slot { image: one.image.clone(), end: one.end }.again();
+        again.group(5, 7);
+        assert_eq!(read(&again.image, &two.image, &mark(4, [5, 4])), Ok(vec![5, 6, 7]));
+        both(&mark(1, [2, 1])).unwrap_err();
+    }
+
+    /// Bytes of an earlier use are never a group, wherever the last write was torn.
+    #[test]
+    fn last_group_is_cut_where_it_is_torn() {
+        let fresh = Slot::groups(3, 1..=3);
+        let recycled = {
+            let mut slot = Slot::groups(1, 1..=9).again();
+            (1..=3).for_each(|sequence| slot.group(3, sequence));
+            slot
+        };
+        let other = Slot::new();
+        for mut slot in [fresh, recycled] {
+            slot.put(3, 3, Kind::Seal);
+            let before = slot.image.clone();
+            let start = slot.end;
+            slot.group(3, 4);
+            for torn in start..slot.end {
+                let image = [&slot.image[..torn], &before[torn..]].concat();
+                let expected = if image == slot.image { vec![1, 2, 3, 4] } else { vec![1, 2, 3] };
+                let found = read(&image, &other.image, &mark(0, [3, 4]));
+                assert_eq!(found, Ok(expected), "{torn}");
+                // The other way round, as a disk may do it.
+                let image = [&before[..torn], &slot.image[torn..]].concat();
+                let expected = if image == slot.image { vec![1, 2, 3, 4] } else { vec![1, 2, 3] };
+                assert_eq!(read(&image, &other.image, &mark(0, [3, 4])), Ok(expected), "{torn}");
+            }
+        }
+    }
+
+    #[test]
+    fn flipped_bits_are_damage_where_groups_were_synced() {
+        let mut slot = Slot::groups(3, 1..=4);
+        let last = slot.end - (slot.end - BLOCK) / 4;
+        let other = Slot::new();
+        let unsealed = slot.image.clone();
+        slot.put(3, 4, Kind::Seal);
+        for place in BLOCK..SIZE {
+            let mut image = slot.image.clone();
+            image[place] ^= 0x40;
+            let found = read(&image, &other.image, &mark(0, [3, 4]));
+            if place < slot.end && is_in_a_group(place) {
+                assert!(found.is_err(), "{place}: {found:?}");
+                // Whatever the database has already is not needed any more.
+                assert_eq!(read(&image, &other.image, &mark(4, [3, 4])), Ok(vec![]));
+            } else {
+                assert_eq!(found, Ok(vec![1, 2, 3, 4]), "{place}");
+            }
+            let mut image = unsealed.clone();
+            image[place] ^= 0x40;
+            let found = read(&image, &other.image, &mark(0, [3, 4]));
+            if place < last && is_in_a_group(place) {
+                assert!(found.is_err(), "{place}: {found:?}");
+            } else {
+                let found = found.unwrap();
+                assert!(found == [1, 2, 3, 4] || found == [1, 2, 3], "{place}: {found:?}");
+            }
+        }
+    }
+
+    /// The zeros up to the next multiple of 8 belong to nobody: 83 bytes fill 88.
+    fn is_in_a_group(place: usize) -> bool {
+        (place - BLOCK) % 88 < 83
+    }
+
+    #[test]
+    fn journal_of_later_days_is_not_passed_over() {
+        let (one, two) = (Slot::groups(5, 9..=9), Slot::groups(4, 5..=8));
+        let damage = read(&one.image, &two.image, &mark(2, [3, 2])).unwrap_err();
+        assert!(damage.reason.contains("newer than the log"), "{damage:?}");
+    }
+}

@@ -1,0 +1,60 @@
+//! The last group that was synced, noted in a file of its own, `raft-log.watermark`. A segment
+//! whose end was zeroed, or that was replaced by an older copy, looks like one to which less was
+//! written; only a second file can tell.
+//!
+//! The note is written after the group's sync and is never synced itself, so it costs no wait. A
+//! power cut may leave it behind the journal or torn, never ahead. It holds, big endian: the number
+//! of the journal (8 bytes), generation (8), sequence (8), CRC-32 of these (4).
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::adapter::env::{Disk, File};
+use crate::error::StartError;
+use crate::log::database::open_file;
+
+const BYTES: usize = 28;
+
+/// Group `sequence` of `journal` was synced, to the segment of `generation`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Watermark {
+    pub(super) journal: u64,
+    pub(super) generation: u64,
+    pub(super) sequence: u64,
+}
+
+pub(super) fn path_of(log: &Path) -> PathBuf {
+    log.with_extension("watermark")
+}
+
+impl Watermark {
+    /// None where there is no whole one: older versions write none.
+    pub(super) fn read(disk: &dyn Disk, log: &Path) -> Result<Option<Self>, StartError> {
+        let path = path_of(log);
+        let io = |source| StartError::Io { path: path.clone(), source };
+        if !disk.holds_data(&path).map_err(io)? {
+            return Ok(None);
+        }
+        let (file, mut bytes) = (open_file(disk, &path)?, [0; BYTES]);
+        if file.len().map_err(io)? < BYTES as u64 {
+            return Ok(None);
+        }
+        file.read(0, &mut bytes).map_err(io)?;
+        let long = |at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
+        let found = Self { journal: long(0), generation: long(8), sequence: long(16) };
+        Ok((found.encode() == bytes).then_some(found))
+    }
+
+    pub(super) fn write(self, file: &dyn File) -> io::Result<()> {
+        file.write(0, &self.encode())
+    }
+
+    fn encode(self) -> [u8; BYTES] {
+        let mut bytes = [0; BYTES];
+        let numbers = [self.journal, self.generation, self.sequence].map(u64::to_be_bytes);
+        let (body, checksum) = bytes.split_at_mut(BYTES - 4);
+        body.copy_from_slice(numbers.as_flattened());
+        checksum.copy_from_slice(&crc32fast::hash(body).to_be_bytes());
+        bytes
+    }
+}

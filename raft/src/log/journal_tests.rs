@@ -1,0 +1,345 @@
+//! The log with its journal: what a killed process leaves behind, damage, and directories of
+//! versions before the journal.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use openraft::storage::RaftLogStorage;
+use openraft::{RaftLogReader, entry::RaftEntry};
+use parking_lot::RwLock;
+use tempfile::TempDir;
+
+use crate::adapter::codec;
+use crate::adapter::codec::Undecodable;
+use crate::adapter::env::{Disk, Environment, File, OpenError, OsDisk};
+use crate::adapter::types::{CommittedLeaderId, Entry, LogId, Vote};
+use crate::config::Limits;
+use crate::error::StartError;
+use crate::log::files;
+use crate::log::storage_tests::{Sum, append, entry, id};
+use crate::log::store::LogStore;
+
+const FILES: [&str; 4] =
+    ["raft-log.redb", "raft-log-0.journal", "raft-log-1.journal", "raft-log.watermark"];
+/// A block and room for a few groups.
+const SMALL: usize = 8 << 10;
+
+/// Held while files are copied, and by whoever changes one: the writers run on threads of their
+/// own, and a killed process leaves what was there in one moment.
+static MOMENT: RwLock<()> = RwLock::new(());
+
+fn open(dir: &Path, journal_bytes: usize) -> Result<LogStore<Sum>, StartError> {
+    let limits = Limits { journal_bytes, ..Limits::default() };
+    let environment = Environment { disk: Arc::new(Copied), ..Environment::os() };
+    LogStore::open(&environment, &dir.join(FILES[0]), &limits)
+}
+
+/// What a process leaves that is killed now.
+fn killed(dir: &Path) -> TempDir {
+    let _moment = MOMENT.write();
+    let copy = tempfile::tempdir().unwrap();
+    for file in FILES {
+        fs::copy(dir.join(file), copy.path().join(file)).unwrap();
+    }
+    copy
+}
+
+/// The system's disk, with moments.
+struct Copied;
+
+#[derive(Debug)]
+struct CopiedFile(Box<dyn File>);
+
+impl Disk for Copied {
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        OsDisk.create_dir(dir)
+    }
+    fn holds_data(&self, path: &Path) -> io::Result<bool> {
+        OsDisk.holds_data(path)
+    }
+    fn open(&self, path: &Path) -> Result<Box<dyn File>, OpenError> {
+        Ok(Box::new(CopiedFile(OsDisk.open(path)?)))
+    }
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        OsDisk.rename(from, to)
+    }
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        OsDisk.remove(path)
+    }
+}
+
+impl File for CopiedFile {
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.0.read(offset, out)
+    }
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        let _moment = MOMENT.read();
+        self.0.set_len(len)
+    }
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let _moment = MOMENT.read();
+        self.0.write(offset, data)
+    }
+}
+
+async fn indexes(log: &mut LogStore<Sum>) -> Vec<u64> {
+    let entries: Vec<Entry<Sum>> = log.try_get_log_entries(..).await.unwrap();
+    entries.iter().map(RaftEntry::index).collect()
+}
+
+/// Entries, votes, truncations and purges over many segments, killed again and again. The process
+/// that goes on is once the killed one's successor, once the one that was not killed.
+#[tokio::test]
+async fn killed_process_leaves_everything_it_promised() {
+    let mut dir = tempfile::tempdir().unwrap();
+    let mut log = open(dir.path(), SMALL).unwrap();
+    let (mut first, mut next) = (0, 0);
+    for round in 0..60_u64 {
+        append(&mut log, (next..next + 5).map(|index| entry(index, 100)).collect()).await;
+        next += 5;
+        log.save_vote(&Vote::new(round + 1, 2)).await.unwrap();
+        if round % 3 == 0 {
+            log.truncate_after(Some(id(next - 3))).await.unwrap();
+            next -= 2;
+        }
+        if round % 4 == 3 {
+            // Rides with what comes next.
+            log.purge(id(next - 4)).await.unwrap();
+            first = next - 3;
+            append(&mut log, vec![entry(next, 2000)]).await;
+            next += 1;
+        }
+        let copy = killed(dir.path());
+        let mut found = open(copy.path(), SMALL).unwrap();
+        assert_eq!(indexes(&mut found).await, (first..next).collect::<Vec<_>>(), "{round}");
+        assert_eq!(found.read_vote().await.unwrap(), Some(Vote::new(round + 1, 2)));
+        if round % 2 == 0 {
+            log.close().await.unwrap();
+            (dir, log) = (copy, found);
+        } else {
+            found.close().await.unwrap();
+        }
+    }
+    assert!(first > 100);
+}
+
+/// Under load, with groups of all sizes, one of them larger than a segment.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn segments_take_turns_under_load() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = open(dir.path(), SMALL).unwrap();
+    for index in 0..400 {
+        let bytes = match index % 100 {
+            99 => 50_000,
+            few => few * 9,
+        };
+        append(&mut log, vec![entry(index, usize::try_from(bytes).unwrap())]).await;
+    }
+    let copy = killed(dir.path());
+    let mut found = open(copy.path(), SMALL).unwrap();
+    assert_eq!(indexes(&mut found).await, (0..400).collect::<Vec<_>>());
+    found.close().await.unwrap();
+    log.close().await.unwrap();
+    drop(log);
+    let mut log = open(dir.path(), SMALL).unwrap();
+    assert_eq!(indexes(&mut log).await, (0..400).collect::<Vec<_>>());
+    log.close().await.unwrap();
+}
+
+fn flip(path: PathBuf, place: usize) {
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[place] ^= 1;
+    fs::write(path, bytes).unwrap();
+}
+
+/// A log of one group after the other, killed.
+async fn groups() -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = open(dir.path(), SMALL).unwrap();
+    for index in 0..4 {
+        append(&mut log, vec![entry(index, 100)]).await;
+    }
+    let copy = killed(dir.path());
+    log.close().await.unwrap();
+    copy
+}
+
+#[tokio::test]
+async fn damage_is_told_and_nothing_is_changed() {
+    type Damage = fn(&Path);
+    let damages: [(&str, &str, Damage); 10] = [
+        ("raft-log-0.journal", "group 1 is damaged or gone, group 2 is whole", |dir| {
+            flip(dir.join("raft-log-0.journal"), 4096 + 100);
+        }),
+        ("raft-log-0.journal", "its first block is damaged", |dir| {
+            flip(dir.join("raft-log-0.journal"), 30);
+        }),
+        ("raft-log-1.journal", "it is missing, while the log needs it", |dir| {
+            fs::remove_file(dir.join("raft-log-1.journal")).unwrap();
+        }),
+        ("raft-log-1.journal", "it is cut", |dir| {
+            fs::write(dir.join("raft-log-1.journal"), b"short").unwrap();
+        }),
+        ("raft-log-0.journal", "it is cut to 4400 of 8192 bytes", |dir| {
+            // As in a directory of a version that wrote none.
+            fs::remove_file(dir.join("raft-log.watermark")).unwrap();
+            let file = fs::File::options().write(true).open(dir.join("raft-log-0.journal"));
+            file.unwrap().set_len(4400).unwrap();
+        }),
+        ("raft-log-0.journal", "groups 1 to 4 were synced, and are gone", |dir| {
+            let file = fs::File::options().write(true).open(dir.join("raft-log-0.journal"));
+            let file = file.unwrap();
+            file.set_len(4096).and_then(|()| file.set_len(8192)).unwrap();
+        }),
+        ("raft-log.redb", "it does not know the journal beside it, which is in use", |dir| {
+            fs::remove_file(dir.join("raft-log.redb")).unwrap();
+            redb::Database::create(dir.join("raft-log.redb")).unwrap();
+        }),
+        ("raft-log.redb", "it is missing, while its journal is there", |dir| {
+            FILES[..3].iter().for_each(|file| fs::write(dir.join(file), b"").unwrap());
+        }),
+        ("raft-log-0.journal", "it belongs to another log", |dir| {
+            let other = dir.join("raft-log-1.journal");
+            fs::copy(other, dir.join("raft-log-0.journal")).unwrap();
+        }),
+        ("raft-log.redb", "it is missing, while its journal is there", |dir| {
+            fs::remove_file(dir.join("raft-log.redb")).unwrap();
+        }),
+    ];
+    for (file, expected, damage) in damages {
+        let dir = groups().await;
+        damage(dir.path());
+        for _ in 0..2 {
+            match open(dir.path(), SMALL) {
+                Ok(_) => panic!("{expected}: it opened"),
+                Err(StartError::Corrupt { path, reason }) => {
+                    assert_eq!(path, dir.path().join(file), "{expected}");
+                    assert_eq!(reason, expected);
+                }
+                Err(other) => panic!("{expected}: {other:?}"),
+            }
+        }
+    }
+}
+
+/// Each file of a killed process is cut, zeroed from some place on, or replaced by an older copy.
+/// The log then has every entry, or is refused by the name of that file and stays repairable.
+#[tokio::test]
+async fn lost_end_of_any_file_loses_no_entry_silently() {
+    const ENTRIES: u64 = 40;
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = open(dir.path(), SMALL).unwrap();
+    let mut older = Vec::new();
+    for index in 0..ENTRIES {
+        append(&mut log, vec![entry(index, 100)]).await;
+        older.extend((index % 13 == 0 && index < 30).then(|| killed(dir.path())));
+    }
+    let intact = killed(dir.path());
+    log.close().await.unwrap();
+    let mut refusals = 0;
+    for file in FILES {
+        let bytes = fs::read(intact.path().join(file)).unwrap();
+        let cuts = (0..8).map(|eighths| bytes[..bytes.len() * eighths / 8].to_vec());
+        let zeroed = cuts.clone().map(|cut| [vec![0; bytes.len() - cut.len()], cut]);
+        let zeroed = zeroed.map(|[zeros, cut]| [cut, zeros].concat());
+        let copies = older.iter().map(|copy| fs::read(copy.path().join(file)).unwrap());
+        for (case, damaged) in cuts.chain(zeroed).chain(copies).enumerate() {
+            let copy = killed(intact.path());
+            let path = copy.path().join(file);
+            fs::write(&path, damaged).unwrap();
+            let mut log = match open(copy.path(), SMALL) {
+                Ok(log) => log,
+                Err(StartError::Corrupt { path: named, reason }) => {
+                    assert_eq!(named, path, "case {case}: {reason}");
+                    refusals += 1;
+                    fs::write(&path, &bytes).unwrap();
+                    open(copy.path(), SMALL).unwrap()
+                }
+                Err(other) => panic!("{file}, case {case}: {other:?}"),
+            };
+            assert_eq!(indexes(&mut log).await.len() as u64, ENTRIES, "{file}, case {case}");
+            log.close().await.unwrap();
+        }
+    }
+    assert!(refusals > 30, "{refusals}");
+}
+
+/// A log of version 1 without a journal, as a released program left it.
+#[tokio::test]
+async fn directory_without_a_journal_gets_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let golden = include_bytes!("../../tests/data/raft-log-before-journal.redb");
+    fs::write(dir.path().join(FILES[0]), golden).unwrap();
+    for next in 9..12 {
+        let mut log = open(dir.path(), SMALL).unwrap();
+        assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(3, 2)));
+        assert_eq!(log.read_committed().await.unwrap(), Some(id(7)));
+        assert_eq!(log.purged(), Some(id(2)));
+        assert_eq!(log.store(), Some(77));
+        assert_eq!(log.stores(), [(1, 11), (2, 77)].into());
+        let identity = log.identity().unwrap();
+        assert_eq!((identity.node, &*identity.cluster_id), (2, "golden"));
+        assert_eq!(indexes(&mut log).await, (3..next).collect::<Vec<_>>());
+        append(&mut log, vec![entry(next, 10)]).await;
+        log.close().await.unwrap();
+    }
+    // What a program without a journal reads first, and does not pass.
+    let opened = files::open::<Sum>(&OsDisk, &dir.path().join(FILES[0]), SMALL).unwrap();
+    let found = opened.stored.identity.unwrap().version;
+    let refusal = codec::check_version(found, 1);
+    assert_eq!(refusal, Err(Undecodable::Version { found: 2, known: 1 }));
+}
+
+/// Entries that memory has no room for are read from the database, alone and together with those
+/// that it has, over truncations and purges.
+#[tokio::test]
+async fn old_entries_are_read_from_the_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let limits = Limits {
+        journal_bytes: SMALL,
+        cache_bytes: 2_000,
+        append_bytes: 1_000,
+        ..Limits::default()
+    };
+    let path = dir.path().join(FILES[0]);
+    let mut log = LogStore::<Sum>::open(&Environment::os(), &path, &limits).unwrap();
+    let (first, mut next) = (20, 0);
+    for round in 0..40 {
+        append(&mut log, (next..next + 5).map(|index| entry(index, 200)).collect()).await;
+        next += 5;
+        if round % 10 == 9 {
+            log.truncate_after(Some(id(next - 3))).await.unwrap();
+            next -= 2;
+        }
+    }
+    log.purge(id(first - 1)).await.unwrap();
+    assert_eq!(indexes(&mut log).await, (first..next).collect::<Vec<_>>());
+    let mut found = first;
+    while found < next {
+        let some = log.limited_get_log_entries(found, next).await.unwrap();
+        assert!((1..=4).contains(&some.len()), "{} entries", some.len());
+        for entry in some {
+            assert_eq!(entry.index(), found);
+            found += 1;
+        }
+    }
+    assert!(log.limited_get_log_entries(first - 1, next).await.unwrap().is_empty());
+    let two: Vec<Entry<Sum>> = log.try_get_log_entries(50..52).await.unwrap();
+    assert_eq!(two.iter().map(RaftEntry::index).collect::<Vec<_>>(), [50, 51]);
+    // Truncated to where memory has nothing, and written anew.
+    log.truncate_after(Some(id(40))).await.unwrap();
+    let other =
+        Entry::<Sum>::new(LogId::new(CommittedLeaderId::new(2), 41), openraft::EntryPayload::Blank);
+    append(&mut log, vec![other]).await;
+    assert_eq!(indexes(&mut log).await, (first..42).collect::<Vec<_>>());
+    let state = log.get_log_state().await.unwrap();
+    assert_eq!(state.last_log_id, Some(LogId::new(CommittedLeaderId::new(2), 41)));
+    log.close().await.unwrap();
+}

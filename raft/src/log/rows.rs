@@ -1,0 +1,278 @@
+//! The rows of the log's database. Must not know the journal's bytes. Next: `log_files.rs`.
+//!
+//! Layout of the file: table `raft_log` maps an index (u64) to a `holdfast.raft.Entry`; table
+//! `raft_meta` maps `vote` to a `Vote`, `committed` and `purged` to a `LogId`, `identity` to an
+//! `Identity`, `stores` to a `KnownStores`, `journal` to a `JournalMark`, all of them protobuf of
+//! `proto/holdfast/raft.proto`, and `store` to the random number of the directory (8 bytes, big
+//! endian). An older program leaves rows alone that it does not know; what it must not pass over
+//! raises the version of the identity.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::RwLock;
+use prost::Message;
+use proto::holdfast::raft as wire;
+use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, TableError};
+
+use crate::adapter::codec;
+use crate::adapter::codec::Undecodable;
+use crate::adapter::types::{Entry, LogId, Vote};
+use crate::error::StartError;
+use crate::log::database::{corrupt, invalid_data, io_error};
+use crate::log::journal::{Mark, Record};
+use crate::machine::Machine;
+use crate::membership::peers::Stores;
+
+pub(crate) const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("raft_log");
+const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("raft_meta");
+const VOTE: &str = "vote";
+const COMMITTED: &str = "committed";
+const PURGED: &str = "purged";
+const JOURNAL: &str = "journal";
+pub(crate) const IDENTITY: &str = "identity";
+pub(crate) const STORE: &str = "store";
+pub(crate) const STORES: &str = "stores";
+
+/// Version of the identity row, and the highest that this program reads. 2: the log has a
+/// journal.
+pub(crate) const IDENTITY_VERSION: u32 = 2;
+/// Version of the row of known directories, and the highest that this program reads.
+pub(crate) const STORES_VERSION: u32 = 1;
+
+/// The database of a log that is open, for its filler and its readers.
+pub(crate) struct Rows {
+    /// None once it is closed.
+    database: RwLock<Option<Database>>,
+    /// The index behind the last entry that is in it.
+    end: AtomicU64,
+}
+
+impl Rows {
+    pub(crate) fn new(database: Database, end: u64) -> Self {
+        Self { database: Some(database).into(), end: end.into() }
+    }
+
+    /// The index behind the last entry that can be read.
+    pub(crate) fn end(&self) -> u64 {
+        self.end.load(Ordering::Acquire)
+    }
+
+    /// See [`apply`].
+    pub(crate) fn apply(
+        &self,
+        records: &[Record],
+        mark: &Mark,
+        durability: Durability,
+    ) -> io::Result<()> {
+        let database = self.database.read();
+        apply(database.as_ref().ok_or_else(closed)?, records, mark, durability)?;
+        let end = |end: u64, record: &Record| match record {
+            Record::Entry { index, .. } => index + 1,
+            Record::Truncate { first } => end.min(*first),
+            Record::Vote(_) | Record::Purge { .. } | Record::Committed(_) | Record::Meta { .. } => {
+                end
+            }
+        };
+        let end = records.iter().fold(self.end(), end);
+        self.end.store(end, Ordering::Release);
+        Ok(())
+    }
+
+    /// The entries of a range, until they take more than `bytes`, and at least one.
+    pub(crate) fn entries<M: Machine>(
+        &self,
+        range: Range<u64>,
+        bytes: usize,
+    ) -> io::Result<Vec<Entry<M>>> {
+        let database = self.database.read();
+        let transaction = database.as_ref().ok_or_else(closed)?.begin_read().map_err(io_error)?;
+        let log = transaction.open_table(LOG).map_err(io_error)?;
+        let (mut entries, mut size) = (Vec::new(), 0_usize);
+        for row in log.range(range).map_err(io_error)? {
+            let (_, row) = row.map_err(io_error)?;
+            size = size.saturating_add(row.value().len());
+            if size > bytes && !entries.is_empty() {
+                break;
+            }
+            entries.push(codec::decode_entry::<M>(row.value()).map_err(invalid_data)?);
+        }
+        Ok(entries)
+    }
+
+    pub(crate) fn close(&self) -> io::Result<()> {
+        match self.database.write().take() {
+            Some(database) => database.close().map_err(io_error),
+            None => Ok(()),
+        }
+    }
+
+    /// Lets go of the file where nothing more can be written to it.
+    pub(crate) fn abandon(&self) {
+        drop(self.database.write().take());
+    }
+}
+
+fn closed() -> io::Error {
+    io::Error::new(io::ErrorKind::BrokenPipe, "the log is closed")
+}
+
+/// Brings records into the database, in their order, and says so in the same transaction.
+pub(crate) fn apply(
+    database: &Database,
+    records: &[Record],
+    mark: &Mark,
+    durability: Durability,
+) -> io::Result<()> {
+    let mut transaction = database.begin_write().map_err(io_error)?;
+    transaction.set_durability(durability).map_err(io_error)?;
+    {
+        let mut log = transaction.open_table(LOG).map_err(io_error)?;
+        let mut meta = transaction.open_table(META).map_err(io_error)?;
+        let mut put = |key: &str, value: &[u8]| -> io::Result<()> {
+            meta.insert(key, value).map(drop).map_err(io_error)
+        };
+        for record in records {
+            match record {
+                Record::Entry { index, row } => {
+                    log.insert(index, &row[..]).map_err(io_error)?;
+                }
+                Record::Vote(vote) => put(VOTE, vote)?,
+                Record::Truncate { first } => {
+                    log.retain_in(*first.., |_, _| false).map_err(io_error)?;
+                }
+                Record::Purge { last, id } => {
+                    log.retain_in(..=*last, |_, _| false).map_err(io_error)?;
+                    put(PURGED, id)?;
+                }
+                Record::Committed(id) => put(COMMITTED, id)?,
+                Record::Meta { key, row } => {
+                    let key = std::str::from_utf8(key).map_err(io::Error::other)?;
+                    put(key, row)?;
+                }
+            }
+        }
+        put(JOURNAL, &mark.encode())?;
+    }
+    transaction.commit().map_err(io_error)
+}
+
+/// What the log holds.
+pub(crate) struct Stored<M: Machine> {
+    pub(crate) entries: Vec<Entry<M>>,
+    pub(crate) vote: Option<Vote>,
+    pub(crate) committed: Option<LogId>,
+    pub(crate) purged: Option<LogId>,
+    pub(crate) identity: Option<wire::Identity>,
+    /// The random number of the directory, if it has one.
+    pub(crate) store: Option<u64>,
+    /// Directories of the members.
+    pub(crate) stores: Stores,
+}
+
+impl<M: Machine> Default for Stored<M> {
+    fn default() -> Self {
+        Self {
+            entries: Vec::new(),
+            vote: None,
+            committed: None,
+            purged: None,
+            identity: None,
+            store: None,
+            stores: Stores::new(),
+        }
+    }
+}
+
+/// Reads the whole file.
+pub(crate) fn read<M: Machine>(database: &Database, path: &Path) -> Result<Stored<M>, StartError> {
+    read_tables(database).map_err(|error| error.at(path))
+}
+
+/// How far the database has followed its journal, if it has one.
+pub(crate) fn mark(database: &Database, path: &Path) -> Result<Option<Mark>, StartError> {
+    let read = || -> Result<Option<Mark>, ReadError> {
+        let transaction = database.begin_read().map_err(io_error)?;
+        let meta = match transaction.open_table(META) {
+            Ok(meta) => meta,
+            Err(TableError::TableDoesNotExist(_)) => return Ok(None),
+            Err(error) => return Err(io_error(error).into()),
+        };
+        let Some(row) = meta.get(JOURNAL).map_err(io_error)? else { return Ok(None) };
+        Ok(Some(Mark::decode(row.value())?))
+    };
+    read().map_err(|error| error.at(path))
+}
+
+enum ReadError {
+    Disk(io::Error),
+    Content(Undecodable),
+}
+
+impl ReadError {
+    fn at(self, path: &Path) -> StartError {
+        match self {
+            Self::Disk(source) => StartError::Io { path: path.to_owned(), source },
+            Self::Content(reason) => corrupt(path, reason),
+        }
+    }
+}
+
+impl From<Undecodable> for ReadError {
+    fn from(error: Undecodable) -> Self {
+        Self::Content(error)
+    }
+}
+
+impl From<io::Error> for ReadError {
+    fn from(error: io::Error) -> Self {
+        Self::Disk(error)
+    }
+}
+
+fn read_tables<M: Machine>(database: &Database) -> Result<Stored<M>, ReadError> {
+    let mut stored = Stored::default();
+    let transaction = database.begin_read().map_err(io_error)?;
+    let meta = match transaction.open_table(META) {
+        Ok(meta) => meta,
+        // A new file: nothing was ever written.
+        Err(TableError::TableDoesNotExist(_)) => return Ok(stored),
+        Err(error) => return Err(io_error(error).into()),
+    };
+    let get = |key: &str| -> io::Result<Option<Vec<u8>>> {
+        Ok(meta.get(key).map_err(io_error)?.map(|row| row.value().to_vec()))
+    };
+    if let Some(row) = get(VOTE)? {
+        let vote = wire::Vote::decode(row.as_slice()).map_err(Undecodable::from)?;
+        stored.vote = Some(codec::vote_from_wire(&vote));
+    }
+    let log_id = |key: &str| -> Result<Option<LogId>, ReadError> {
+        let Some(row) = get(key)? else { return Ok(None) };
+        let id = wire::LogId::decode(row.as_slice()).map_err(Undecodable::from)?;
+        Ok(Some(codec::log_id_from_wire(&id)))
+    };
+    stored.committed = log_id(COMMITTED)?;
+    stored.purged = log_id(PURGED)?;
+    if let Some(row) = get(IDENTITY)? {
+        let identity = wire::Identity::decode(row.as_slice()).map_err(Undecodable::from)?;
+        codec::check_version(identity.version, IDENTITY_VERSION)?;
+        stored.identity = Some(identity);
+    }
+    if let Some(row) = get(STORE)? {
+        let number = row.try_into().map_err(|_| Undecodable::Missing("store"))?;
+        stored.store = Some(u64::from_be_bytes(number));
+    }
+    if let Some(row) = get(STORES)? {
+        let known = wire::KnownStores::decode(row.as_slice()).map_err(Undecodable::from)?;
+        codec::check_version(known.version, STORES_VERSION)?;
+        stored.stores = known.stores.iter().map(|known| (known.node, known.store)).collect();
+    }
+    let log = transaction.open_table(LOG).map_err(io_error)?;
+    for row in log.iter().map_err(io_error)? {
+        let (_, entry) = row.map_err(io_error)?;
+        stored.entries.push(codec::decode_entry::<M>(entry.value())?);
+    }
+    Ok(stored)
+}

@@ -1,0 +1,203 @@
+//! The log in memory: positions, sizes, and the newest entries, each as soon as it was appended.
+//! Older entries stand in the database alone. Must not know files.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+
+use openraft::EntryPayload;
+use openraft::entry::RaftEntry;
+use proto::holdfast::raft as wire;
+
+use crate::adapter::types::{Entry, LogId, Membership, Vote};
+use crate::error::StartError;
+use crate::log::database;
+use crate::log::rows::Stored;
+use crate::machine::Machine;
+use crate::membership::peers::Stores;
+
+/// What is readable. May be ahead of the disk by what is queued, except for votes.
+pub(super) struct Memory<M: Machine> {
+    entries: BTreeMap<u64, Entry<M>>,
+    /// Bytes of `entries`, and how many may stay.
+    cached: u64,
+    cache_bytes: u64,
+    /// For each entry that is not purged, from index `base` on: the bytes up to its end, counted
+    /// from a place before all of them.
+    ends: VecDeque<u64>,
+    base: u64,
+    /// Where the first of them begins.
+    start: u64,
+    last: Option<LogId>,
+    /// The newest one of the log when it was opened.
+    pub(super) membership: Option<Membership>,
+    pub(super) vote: Option<Vote>,
+    pub(super) committed: Option<LogId>,
+    pub(super) purged: Option<LogId>,
+    pub(super) identity: Option<wire::Identity>,
+    pub(super) store: Option<u64>,
+    pub(super) stores: Stores,
+}
+
+impl<M: Machine> Memory<M> {
+    /// What was stored, after a look for gaps.
+    pub(super) fn of(
+        stored: Stored<M>,
+        path: &Path,
+        cache_bytes: usize,
+    ) -> Result<Self, StartError> {
+        let mut memory = Self {
+            entries: BTreeMap::new(),
+            cached: 0,
+            cache_bytes: cache_bytes as u64,
+            ends: VecDeque::new(),
+            base: 0,
+            start: 0,
+            last: None,
+            membership: None,
+            vote: stored.vote,
+            committed: stored.committed,
+            purged: stored.purged,
+            identity: stored.identity,
+            store: stored.store,
+            stores: stored.stores,
+        };
+        let first = memory.first();
+        for (expected, entry) in (first..).zip(stored.entries) {
+            if entry.index() != expected {
+                let reason = format!("entry {expected} is missing before {}", entry.index());
+                return Err(database::corrupt(path, reason));
+            }
+            if let EntryPayload::Membership(membership) = &entry.payload {
+                memory.membership = Some(membership.clone());
+            }
+            memory.insert(entry);
+            memory.evict(u64::MAX);
+        }
+        Ok(memory)
+    }
+
+    pub(super) fn has_stake(&self) -> bool {
+        self.vote.is_some() || self.purged.is_some() || self.last.is_some()
+    }
+
+    /// The lowest index that was not purged.
+    pub(super) fn first(&self) -> u64 {
+        self.purged.map_or(0, |purged| purged.index + 1)
+    }
+
+    /// The last entry, purged or not.
+    pub(super) fn last(&self) -> Option<LogId> {
+        self.last.max(self.purged)
+    }
+
+    /// Bytes of the entries behind `index` that are not purged.
+    pub(super) fn bytes_behind(&self, index: Option<u64>) -> u64 {
+        let place = index.and_then(|index| index.checked_sub(self.base));
+        let until = place.map_or(Some(&self.start), |place| self.ends.get(to_usize(place)));
+        until.map_or(0, |until| self.total() - until)
+    }
+
+    /// The lowest index such that the entries behind it take at most `bytes`; none while all do.
+    pub(super) fn index_leaving(&self, bytes: u64) -> Option<u64> {
+        let total = self.total();
+        let place = self.ends.partition_point(|end| total - end > bytes);
+        (total - self.start > bytes).then(|| self.base + place as u64)
+    }
+
+    /// Where the last entry ends.
+    fn total(&self) -> u64 {
+        self.ends.back().copied().unwrap_or(self.start)
+    }
+
+    /// From here on the entries are in memory.
+    pub(super) fn first_cached(&self) -> u64 {
+        self.entries.first_key_value().map_or(u64::MAX, |(index, _)| *index)
+    }
+
+    /// The entries of a range that are in memory.
+    pub(super) fn range(
+        &self,
+        range: std::ops::Range<u64>,
+    ) -> impl DoubleEndedIterator<Item = &Entry<M>> {
+        self.entries.range(range).map(|(_, entry)| entry)
+    }
+
+    /// The index behind the last entry.
+    pub(super) fn end(&self) -> u64 {
+        self.base + self.ends.len() as u64
+    }
+
+    pub(super) fn insert(&mut self, entry: Entry<M>) {
+        let index = entry.index();
+        if index < self.end() {
+            self.drop_from(index);
+        }
+        if self.ends.is_empty() {
+            self.base = index;
+        }
+        let bytes = size::<M>(&entry) as u64;
+        self.ends.push_back(self.total() + bytes);
+        self.cached += bytes;
+        self.last = Some(entry.log_id);
+        self.entries.insert(index, entry);
+    }
+
+    /// Lets go of the oldest entries in memory that the database has, which are those below
+    /// `stored`, until the rest is small enough.
+    pub(super) fn evict(&mut self, stored: u64) {
+        while self.cached > self.cache_bytes
+            && self.entries.len() > 1
+            && let Some(oldest) = self.entries.first_entry()
+            && *oldest.key() < stored
+        {
+            self.cached -= size::<M>(&oldest.remove()) as u64;
+        }
+    }
+
+    /// Drops `first` and everything after it; `last` is what is left then.
+    pub(super) fn truncate(&mut self, first: u64, last: Option<LogId>) {
+        if first >= self.end() {
+            return;
+        }
+        self.drop_from(first);
+        self.last = last.filter(|_| !self.ends.is_empty());
+    }
+
+    fn drop_from(&mut self, first: u64) {
+        self.ends.truncate(to_usize(first.saturating_sub(self.base)));
+        for entry in self.entries.split_off(&first).into_values() {
+            self.cached -= size::<M>(&entry) as u64;
+        }
+    }
+
+    pub(super) fn drop_upto(&mut self, last: u64) {
+        while self.base <= last
+            && let Some(end) = self.ends.pop_front()
+        {
+            self.start = end;
+            self.base += 1;
+        }
+        while let Some(oldest) = self.entries.first_entry()
+            && *oldest.key() <= last
+        {
+            self.cached -= size::<M>(&oldest.remove()) as u64;
+        }
+        self.last = self.last.filter(|at| at.index > last);
+    }
+}
+
+/// A place that is not in any list where it is too large for one.
+fn to_usize(place: u64) -> usize {
+    usize::try_from(place).unwrap_or(usize::MAX)
+}
+
+pub(super) fn size<M: Machine>(entry: &Entry<M>) -> usize {
+    const OVERHEAD: usize = 64;
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => OVERHEAD + proposal.bytes().len(),
+        EntryPayload::Blank => OVERHEAD,
+        EntryPayload::Membership(membership) => {
+            OVERHEAD + membership.nodes().map(|(_, node)| 32 + node.addr.len()).sum::<usize>()
+        }
+    }
+}

@@ -1,0 +1,377 @@
+//! The replicated log, with votes and the directory's identity, as the consensus library wants
+//! it. The newest entries are cached in memory; writes go to the one writer (`log_writer.rs`),
+//! which owns the files. Must not know the network or the machine's state.
+//!
+//! Rules that keep it right:
+//! - an entry is readable when `append` returns, and acknowledged only after its commit;
+//! - votes, entries, truncations and purges go through one queue, so they reach the disk in
+//!   the order in which they were decided;
+//! - a vote is shown to readers only after its commit, or once it follows from one that is;
+//! - the queue has a byte budget, and waiting for it suspends the caller, never its thread.
+
+mod identity;
+mod memory;
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, Range, RangeBounds};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::entry::RaftEntry;
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogState, OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, RwLock};
+use prost::Message;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
+
+use crate::adapter::codec;
+use crate::adapter::env::{Environment, Executor};
+use crate::adapter::types::{Entry, LogId, Types, Vote};
+use crate::config::Limits;
+use crate::error::StartError;
+use crate::log::files;
+use crate::log::files::Opened;
+use crate::log::flusher::Filler;
+use crate::log::journal::Record;
+use crate::log::rows::Rows;
+use crate::log::writer::{Behind, Change, CommitTimes, Next, Request, Writer};
+use crate::machine::Machine;
+
+use memory::{Memory, size};
+
+/// The log of one node. Clones are handles on the same log.
+pub(crate) struct LogStore<M: Machine> {
+    shared: Arc<Shared<M>>,
+}
+
+struct Shared<M: Machine> {
+    memory: RwLock<Memory<M>>,
+    queue: mpsc::UnboundedSender<Request<M>>,
+    /// The newest committed position, for the writer to take along.
+    committed: Arc<Mutex<Option<Bytes>>>,
+    /// Queue space, one permit per KiB.
+    budget: Arc<Semaphore>,
+    budget_kib: u32,
+    append_bytes: usize,
+    times: Arc<Mutex<CommitTimes>>,
+    rows: Arc<Rows>,
+    executor: Arc<dyn Executor>,
+    /// Whether anything was ever promised from this directory.
+    stake: Arc<AtomicBool>,
+}
+
+impl<M: Machine> Clone for LogStore<M> {
+    fn clone(&self) -> Self {
+        Self { shared: self.shared.clone() }
+    }
+}
+
+impl<M: Machine> LogStore<M> {
+    /// Opens the log, checks it, reads it and starts its writer.
+    pub(crate) fn open(
+        environment: &Environment,
+        path: &Path,
+        limits: &Limits,
+    ) -> Result<Self, StartError> {
+        let disk = environment.disk.as_ref();
+        let Opened { database, journal, mark, stored } =
+            files::open::<M>(disk, path, limits.journal_bytes)?;
+        let memory = Memory::of(stored, path, limits.cache_bytes)?;
+        let rows = Arc::new(Rows::new(database, memory.end()));
+        let times = Arc::new(Mutex::new(CommitTimes::default()));
+        let (queue, requests) = mpsc::unbounded_channel();
+        let committed = Arc::new(Mutex::new(None));
+        let (filler, orders) = mpsc::unbounded_channel();
+        let (renewals, renewed) = mpsc::unbounded_channel();
+        // The second segment is free from the start.
+        let _ = renewals.send(mark.generations[1]);
+        let writer = Writer {
+            journal,
+            requests,
+            committed: committed.clone(),
+            commit_bytes: limits.commit_bytes,
+            disk: environment.disk.clone(),
+            fatal: environment.fatal.clone(),
+            times: times.clone(),
+            filler,
+            renewed,
+            next: Next::default(),
+            behind: Behind::default(),
+        };
+        let filler = Filler {
+            rows: rows.clone(),
+            mark,
+            orders,
+            renewed: renewals,
+            disk: environment.disk.clone(),
+            fatal: environment.fatal.clone(),
+        };
+        let executor = &environment.executor;
+        executor
+            .spawn_writer("raft-log-filler", Box::pin(filler.run()))
+            .and_then(|()| executor.spawn_writer("raft-log", Box::pin(writer.run())))
+            .map_err(|source| StartError::Io { path: path.to_owned(), source })?;
+        let budget_kib = kib(limits.queue_bytes).max(1);
+        let shared = Shared {
+            stake: Arc::new(memory.has_stake().into()),
+            memory: memory.into(),
+            queue,
+            committed,
+            budget: Arc::new(Semaphore::new(budget_kib as usize)),
+            budget_kib,
+            append_bytes: limits.append_bytes,
+            times,
+            rows,
+            executor: environment.executor.clone(),
+        };
+        Ok(Self { shared: Arc::new(shared) })
+    }
+
+    /// Last entry that the log no longer holds.
+    pub(crate) fn purged(&self) -> Option<LogId> {
+        self.shared.memory.read().purged
+    }
+
+    /// The lowest index that was not purged.
+    pub(crate) fn first(&self) -> u64 {
+        self.shared.memory.read().first()
+    }
+
+    /// Bytes of the entries behind `index` that the log holds.
+    pub(crate) fn bytes_behind(&self, index: Option<u64>) -> u64 {
+        self.shared.memory.read().bytes_behind(index)
+    }
+
+    /// The lowest index such that the entries behind it take at most `bytes`; none while all do.
+    pub(crate) fn index_leaving(&self, bytes: u64) -> Option<u64> {
+        self.shared.memory.read().index_leaving(bytes)
+    }
+
+    /// Median of the recent groups, each of which is one synced write.
+    pub(crate) fn commit_p50(&self) -> Option<Duration> {
+        self.shared.times.lock().p50()
+    }
+
+    /// 99th percentile of the recent groups.
+    pub(crate) fn commit_p99(&self) -> Option<Duration> {
+        self.shared.times.lock().p99()
+    }
+
+    /// When the commit began that has not returned yet.
+    pub(crate) fn writing_since(&self) -> Option<Instant> {
+        self.shared.times.lock().writing_since
+    }
+
+    /// Writes what is queued and closes the file. Later writes fail.
+    pub(crate) async fn close(&self) -> io::Result<()> {
+        self.write(Change::Close).await
+    }
+
+    /// Entries that are no longer in memory.
+    async fn old(&self, range: Range<u64>, bytes: usize) -> io::Result<Vec<Entry<M>>> {
+        if range.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (rows, (done, read)) = (self.shared.rows.clone(), oneshot::channel());
+        let job = Box::new(move || drop(done.send(rows.entries::<M>(range, bytes))));
+        self.shared.executor.blocking(job).await;
+        read.await.map_err(|_| stopped())?
+    }
+
+    async fn permit(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
+        // Capped, so that one request above the whole budget waits for an empty queue only.
+        let cost = kib(bytes).clamp(1, self.shared.budget_kib);
+        self.shared.budget.clone().acquire_many_owned(cost).await.map_err(io::Error::other)
+    }
+
+    fn send(&self, change: Change<M>, permit: OwnedSemaphorePermit) -> io::Result<()> {
+        self.shared.queue.send(Request { change, done: None, permit }).map_err(|_| stopped())
+    }
+
+    /// Queues a change and waits until it is durable.
+    async fn write(&self, change: Change<M>) -> io::Result<()> {
+        let permit = self.permit(0).await?;
+        let (done, committed) = oneshot::channel();
+        self.shared
+            .queue
+            .send(Request { change, done: Some(done), permit })
+            .map_err(|_| stopped())?;
+        committed.await.map_err(|_| stopped())?
+    }
+}
+
+fn stopped() -> io::Error {
+    io::Error::new(io::ErrorKind::BrokenPipe, "the log's writer has stopped")
+}
+
+fn kib(bytes: usize) -> u32 {
+    u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX)
+}
+
+impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry<M>>>
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (start, end) = limits(&range);
+        let (old, cached) = {
+            let memory = self.shared.memory.read();
+            let end = end.min(memory.end());
+            if start >= end {
+                return Ok(Vec::new());
+            }
+            let cached: Vec<Entry<M>> = memory.range(start..end).cloned().collect();
+            (start.max(memory.first())..end.min(memory.first_cached()), cached)
+        };
+        let mut entries = self.old(old, usize::MAX).await?;
+        entries.extend(cached);
+        Ok(entries)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.shared.memory.read().vote)
+    }
+
+    /// At least one entry, and no more than fit into one message. Nothing if the first is purged:
+    /// the library would send what is left as if nothing was missing before it. A stream to a
+    /// follower may ask for that, while the library has already turned to the snapshot.
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry<M>>> {
+        let limit = self.shared.append_bytes;
+        let old = {
+            let memory = self.shared.memory.read();
+            if start < memory.first() || start >= end {
+                return Ok(Vec::new());
+            }
+            if start >= memory.first_cached() {
+                let (mut entries, mut bytes) = (Vec::new(), 0);
+                for entry in memory.range(start..end) {
+                    bytes += size::<M>(entry);
+                    if bytes > limit && !entries.is_empty() {
+                        break;
+                    }
+                    entries.push(entry.clone());
+                }
+                return Ok(entries);
+            }
+            start..end.min(memory.end()).min(memory.first_cached())
+        };
+        let entries = self.old(old, limit).await?;
+        // Purged while they were read.
+        let is_whole = entries.first().is_some_and(|entry| entry.index() == start);
+        Ok(if is_whole { entries } else { Vec::new() })
+    }
+}
+
+/// Whether two votes are for the same candidate in the same term.
+fn is_same(one: &Vote, other: &Vote) -> bool {
+    one.leader_id() == other.leader_id()
+}
+
+/// The first index of a range, and the one behind its last.
+fn limits(range: &impl RangeBounds<u64>) -> (u64, u64) {
+    let start = match range.start_bound() {
+        Bound::Included(start) => *start,
+        Bound::Excluded(start) => start.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(end) => end.saturating_add(1),
+        Bound::Excluded(end) => *end,
+        Bound::Unbounded => u64::MAX,
+    };
+    (start, end)
+}
+
+impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types<M>>> {
+        let memory = self.shared.memory.read();
+        Ok(LogState { last_purged_log_id: memory.purged, last_log_id: memory.last() })
+    }
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    /// A leadership that follows from a vote which is durable here promises nothing new: after a
+    /// restart that vote excludes every other leader of its term just as well. It rides with the
+    /// next commit, which saves one sync on the leader and one on the voter in each election.
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.shared.stake.store(true, Ordering::Release);
+        let row = codec::vote_to_wire(vote).encode_to_vec().into();
+        let durable = self.shared.memory.read().vote;
+        if vote.is_committed() && durable.is_some_and(|vote_before| is_same(&vote_before, vote)) {
+            let permit = self.permit(0).await?;
+            self.send(Change::Elected(row), permit)?;
+        } else {
+            self.write(Change::Vote(row)).await?;
+        }
+        self.shared.memory.write().vote = Some(*vote);
+        Ok(())
+    }
+
+    /// Rides with the next commit, and wakes nobody: losing it only means that a restarted node
+    /// learns again from the leader how far the log is committed.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        self.shared.memory.write().committed = committed;
+        if let Some(committed) = committed {
+            let id = codec::log_id_to_wire(&committed).encode_to_vec().into();
+            *self.shared.committed.lock() = Some(id);
+        }
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        Ok(self.shared.memory.read().committed)
+    }
+
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types<M>>) -> io::Result<()>
+    where
+        I: IntoIterator<Item = Entry<M>> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let entries: Vec<Entry<M>> = entries.into_iter().collect();
+        let record = |entry: &Entry<M>| Record::Entry {
+            index: entry.index(),
+            row: codec::encode_entry::<M>(entry).into(),
+        };
+        let records: Vec<Record> = entries.iter().map(record).collect();
+        self.shared.stake.store(true, Ordering::Release);
+        let permit = self.permit(records.iter().map(Record::len).sum()).await?;
+        {
+            let mut memory = self.shared.memory.write();
+            for entry in entries {
+                memory.insert(entry);
+            }
+            memory.evict(self.shared.rows.end());
+        }
+        self.send(Change::Append { entries: records, flushed }, permit)
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let first = last.map_or(0, |last| last.index + 1);
+        self.shared.memory.write().truncate(first, last);
+        self.write(Change::Truncate { first }).await
+    }
+
+    /// Not awaited: the queue keeps the order, and the snapshot that covers these entries is
+    /// durable already.
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        {
+            let mut memory = self.shared.memory.write();
+            memory.drop_upto(upto.index);
+            if memory.purged < Some(upto) {
+                memory.purged = Some(upto);
+            }
+        }
+        let permit = self.permit(0).await?;
+        let id = codec::log_id_to_wire(&upto).encode_to_vec().into();
+        self.send(Change::Purge { last: upto.index, id }, permit)
+    }
+}

@@ -1,0 +1,354 @@
+//! The one writer of the log: takes everything that is queued, writes it to the journal as one
+//! group, syncs once, and only then acknowledges. Must not know what the entries mean.
+//! Next: `snapshot.rs`.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::storage::IOFlushed;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::time::Instant;
+
+use crate::adapter::env::{Disk, FatalHook};
+use crate::adapter::types::Types;
+use crate::error::FatalError;
+use crate::log::flusher::{Order, Then};
+use crate::log::journal::{Journal, Record};
+use crate::machine::Machine;
+
+/// Records that wait here until the database gets them, so that it is not woken for each group.
+const BEHIND_BYTES: usize = 256 << 10;
+
+/// One change of the log.
+pub(crate) enum Change<M: Machine> {
+    Append {
+        entries: Vec<Record>,
+        flushed: IOFlushed<Types<M>>,
+    },
+    Vote(Bytes),
+    /// A vote that became a leadership. Rides with the next group.
+    Elected(Bytes),
+    /// Is in the database, too, before it is acknowledged: readers of old entries look there.
+    Truncate {
+        first: u64,
+    },
+    /// Rides with the next group.
+    Purge {
+        last: u64,
+        id: Bytes,
+    },
+    /// A row beside the log. Is in the database, too, before it is acknowledged: whoever looks
+    /// there alone must find out that it must not.
+    Meta(&'static str, Bytes),
+    Close,
+}
+
+/// A change on its way, with the queue space that it takes.
+pub(crate) struct Request<M: Machine> {
+    pub(crate) change: Change<M>,
+    pub(crate) done: Option<oneshot::Sender<io::Result<()>>>,
+    pub(crate) permit: OwnedSemaphorePermit,
+}
+
+/// Somebody who waits for a change, and the queue space that it took.
+struct Waiting<M: Machine> {
+    flushed: Option<IOFlushed<Types<M>>>,
+    done: Option<oneshot::Sender<io::Result<()>>>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// Where a group must be before its changes are acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Due {
+    Nowhere,
+    Journal,
+    Database,
+}
+
+pub(crate) struct Writer<M: Machine> {
+    pub(crate) journal: Journal,
+    pub(crate) requests: mpsc::UnboundedReceiver<Request<M>>,
+    /// The newest committed position, for the next group to take along. It comes beside the
+    /// queue, because it is not worth waking anybody for.
+    pub(crate) committed: Arc<Mutex<Option<Bytes>>>,
+    pub(crate) commit_bytes: usize,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) fatal: Arc<dyn FatalHook>,
+    pub(crate) times: Arc<Mutex<CommitTimes>>,
+    pub(crate) filler: mpsc::UnboundedSender<Order>,
+    /// Generations of the segments that are free.
+    pub(crate) renewed: mpsc::UnboundedReceiver<u64>,
+    pub(crate) next: Next,
+    pub(crate) behind: Behind,
+}
+
+/// What no group has carried yet.
+#[derive(Default)]
+pub(crate) struct Next {
+    /// In the order in which they came.
+    records: Vec<Record>,
+    /// The newest committed position whose entry came before them.
+    committed: Option<Bytes>,
+    elected: Option<Bytes>,
+}
+
+/// What the journal holds and the database was not given yet.
+#[derive(Default)]
+pub(crate) struct Behind {
+    records: Vec<Record>,
+    bytes: usize,
+}
+
+impl<M: Machine> Writer<M> {
+    /// Runs until it is told to close, nobody can write any more, or a write fails. After a
+    /// failed write nothing is written again: what the disk holds is not known.
+    pub(crate) async fn run(mut self) {
+        while let Some(first) = self.requests.recv().await {
+            let mut requests = self.drain(first);
+            let closing = requests
+                .pop_if(|request| matches!(request.change, Change::Close))
+                .and_then(|request| request.done);
+            if let Err(error) = self.commit(requests).await {
+                if let Some(done) = closing {
+                    let _ = done.send(Err(error));
+                }
+                return;
+            }
+            if let Some(done) = closing {
+                let _ = done.send(self.close().await);
+                return;
+            }
+        }
+        if let Err(error) = self.close().await {
+            tracing::warn!(%error, "the log was not closed cleanly");
+        }
+    }
+
+    /// Everything that queued up while the last group was written, so that one sync serves it all.
+    fn drain(&mut self, first: Request<M>) -> Vec<Request<M>> {
+        // What is committed was queued before. It is told once all that was queued is taken, so
+        // that no restart finds a position beyond the log.
+        let committed = self.committed.lock().clone();
+        let mut bytes = first.change.bytes();
+        let mut requests = vec![first];
+        while bytes < self.commit_bytes
+            && !matches!(requests.last(), Some(Request { change: Change::Close, .. }))
+        {
+            let Ok(request) = self.requests.try_recv() else { break };
+            bytes += request.change.bytes();
+            requests.push(request);
+        }
+        if self.requests.is_empty() {
+            self.next.committed = committed;
+        }
+        requests
+    }
+
+    async fn commit(&mut self, requests: Vec<Request<M>>) -> io::Result<()> {
+        let (mut due, mut waiting) = (Due::Nowhere, Vec::with_capacity(requests.len()));
+        for Request { change, done, permit } in requests {
+            let (needed, flushed) = self.next.take_in(change);
+            due = due.max(needed);
+            waiting.push(Waiting::<M> { flushed, done, _permit: permit });
+        }
+        if due == Due::Nowhere {
+            return Ok(());
+        }
+        self.times.lock().writing_since = Some(Instant::now());
+        let latency = self.disk.latency();
+        if !latency.is_zero() {
+            tokio::time::sleep(latency).await;
+        }
+        let started = Instant::now();
+        let result = self.write(due).await;
+        self.times.lock().wrote(started.elapsed());
+        if let Err(error) = &result {
+            // First of all: the real hook ends the process before anybody hears of it.
+            self.fatal.fatal(&FatalError::Log(copy(error)));
+        }
+        for waiting in waiting {
+            waiting.answer(result.as_ref().copied().map_err(copy));
+        }
+        result?;
+        self.rest()
+    }
+
+    async fn write(&mut self, due: Due) -> io::Result<()> {
+        let records = self.next.take();
+        if !self.journal.stage(&records) {
+            self.turn().await?;
+        }
+        self.journal.commit()?;
+        self.behind.add(records);
+        if due == Due::Database {
+            let (done, synced) = oneshot::channel();
+            self.order(Then::Sync(done))?;
+            synced.await.map_err(|_| stopped())?;
+        } else if self.behind.bytes >= BEHIND_BYTES {
+            self.order(Then::Nothing)?;
+        }
+        Ok(())
+    }
+
+    /// Goes on in the other segment as soon as everything that it held is in the database.
+    async fn turn(&mut self) -> io::Result<()> {
+        self.order(Then::Renew { slot: self.journal.slot() })?;
+        let generation = self.renewed.recv().await.ok_or_else(stopped)?;
+        self.journal.roll(generation);
+        Ok(())
+    }
+
+    /// Uses the time before the next group.
+    fn rest(&mut self) -> io::Result<()> {
+        if !self.requests.is_empty() {
+            return Ok(());
+        }
+        let sealed = self.journal.seal();
+        if let Err(error) = &sealed {
+            self.fatal.fatal(&FatalError::Log(copy(error)));
+        }
+        sealed
+    }
+
+    /// Gives the database what it lacks.
+    fn order(&mut self, then: Then) -> io::Result<()> {
+        let Behind { records, .. } = std::mem::take(&mut self.behind);
+        let order = Order { records, upto: self.journal.sequence(), then };
+        self.filler.send(order).map_err(|_| stopped())
+    }
+
+    async fn close(mut self) -> io::Result<()> {
+        let records = self.next.take();
+        self.behind.add(records);
+        let (done, closed) = oneshot::channel();
+        self.order(Then::Close(done))?;
+        closed.await.map_err(|_| stopped())?
+    }
+}
+
+impl Next {
+    /// What a restart can do without is not worth a sync of its own.
+    fn take_in<M: Machine>(&mut self, change: Change<M>) -> (Due, Option<IOFlushed<Types<M>>>) {
+        let mut flushed_later = None;
+        let due = match change {
+            Change::Append { entries, flushed } => {
+                self.records.extend(entries);
+                flushed_later = Some(flushed);
+                Due::Journal
+            }
+            Change::Vote(vote) => {
+                self.elected = None;
+                self.records.push(Record::Vote(vote));
+                Due::Journal
+            }
+            Change::Elected(vote) => {
+                self.elected = Some(vote);
+                Due::Nowhere
+            }
+            Change::Truncate { first } => {
+                self.records.push(Record::Truncate { first });
+                Due::Database
+            }
+            Change::Purge { last, id } => {
+                self.records.push(Record::Purge { last, id });
+                Due::Nowhere
+            }
+            Change::Meta(key, row) => {
+                self.records.push(Record::Meta { key: Bytes::from_static(key.as_bytes()), row });
+                Due::Database
+            }
+            Change::Close => Due::Nowhere,
+        };
+        (due, flushed_later)
+    }
+
+    fn take(&mut self) -> Vec<Record> {
+        let mut records = std::mem::take(&mut self.records);
+        records.extend(self.committed.take().map(Record::Committed));
+        // After the votes of the changes: those that came after it have replaced it.
+        records.extend(self.elected.take().map(Record::Vote));
+        records
+    }
+}
+
+impl Behind {
+    fn add(&mut self, records: Vec<Record>) {
+        self.bytes += records.iter().map(Record::len).sum::<usize>();
+        if self.records.is_empty() {
+            self.records = records;
+        } else {
+            self.records.extend(records);
+        }
+    }
+}
+
+impl<M: Machine> Change<M> {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Append { entries, .. } => entries.iter().map(Record::len).sum(),
+            Self::Vote(_)
+            | Self::Elected(_)
+            | Self::Truncate { .. }
+            | Self::Purge { .. }
+            | Self::Meta(..)
+            | Self::Close => 0,
+        }
+    }
+}
+
+impl<M: Machine> Waiting<M> {
+    fn answer(self, result: io::Result<()>) {
+        match (self.flushed, self.done) {
+            (Some(flushed), _) => flushed.io_completed(result),
+            // Nobody waits any more when the receiver is gone.
+            (None, Some(done)) => drop(done.send(result)),
+            (None, None) => {}
+        }
+    }
+}
+
+fn stopped() -> io::Error {
+    io::Error::new(io::ErrorKind::BrokenPipe, "the log's database is no longer written")
+}
+
+fn copy(error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), error.to_string())
+}
+
+/// How long the recent groups took.
+#[derive(Debug, Default)]
+pub(crate) struct CommitTimes {
+    recent: VecDeque<Duration>,
+    /// When the group began that is not written yet.
+    pub(crate) writing_since: Option<Instant>,
+}
+
+impl CommitTimes {
+    const KEPT: usize = 512;
+
+    fn wrote(&mut self, time: Duration) {
+        self.writing_since = None;
+        if self.recent.len() == Self::KEPT {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(time);
+    }
+
+    pub(crate) fn p99(&self) -> Option<Duration> {
+        self.quantile(99)
+    }
+
+    pub(crate) fn p50(&self) -> Option<Duration> {
+        self.quantile(50)
+    }
+
+    fn quantile(&self, percent: usize) -> Option<Duration> {
+        let mut times: Vec<Duration> = self.recent.iter().copied().collect();
+        times.sort_unstable();
+        times.get((times.len().checked_sub(1)?) * percent / 100).copied()
+    }
+}

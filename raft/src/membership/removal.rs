@@ -1,0 +1,139 @@
+//! Stops a node that is no longer a cluster member, and keeps its directory from starting again.
+//!
+//! Nobody tells a member that it was removed: the leader just stops calling it. So a node without
+//! a leader asks the members that it knows for their committed membership. The answers also name
+//! members that joined while this node was away, which TLS then lets in.
+//!
+//! A node that founded a cluster alone asked nobody first (see `formation.rs`). It learns of a
+//! wiped disk when the cluster that grew out of its former directory calls.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use resources::id::MasterId;
+use tokio::sync::watch;
+
+use crate::adapter::codec;
+use crate::adapter::env::{Disk, Environment};
+use crate::adapter::types::{Raft, StoredMembership};
+use crate::error::{FatalError, StartError, Wiped};
+use crate::leadership::Leadership;
+use crate::log::database::open_file;
+use crate::machine::Machine;
+use crate::membership::peers::Members;
+use crate::network::{self, Handshake};
+
+/// Holds the reason, as text.
+const FILE: &str = "dismissed";
+/// Bytes of it that are read.
+const REASON_BYTES_MAX: u64 = 1024;
+
+pub(crate) struct Dismissal<M: Machine> {
+    pub(crate) id: u64,
+    /// Whether this directory was one of the initial members.
+    pub(crate) is_initial: bool,
+    pub(crate) raft: Raft<M>,
+    pub(crate) members: Arc<Members>,
+    pub(crate) handshake: Arc<Handshake>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) environment: Environment,
+    pub(crate) work_dir: PathBuf,
+    /// Time between two rounds of questions.
+    pub(crate) pause: Duration,
+}
+
+impl<M: Machine> Dismissal<M> {
+    /// Never returns.
+    pub(crate) async fn run(self) {
+        let id = MasterId(self.id);
+        let end = tokio::select! {
+            biased;
+            by = self.handshake.displaced() => FatalError::Wiped(Wiped { id, by: MasterId(by) }),
+            by = self.removed() => FatalError::Removed { id, by: MasterId(by) },
+        };
+        // Otherwise each restart would serve until it has found out again.
+        if let Err(error) = note(self.environment.disk.as_ref(), &self.work_dir, &end) {
+            tracing::warn!(%error, "the end of this master was not noted in its work directory");
+        }
+        self.environment.fatal.fatal(&end);
+        std::future::pending().await
+    }
+
+    /// Waits until a peer reports a committed membership without this node that is newer than
+    /// one with it, and returns that peer. A learner that catches up also meets
+    /// memberships without itself, but older ones.
+    async fn removed(&self) -> u64 {
+        // An initial member is in the first membership, even if it has not seen that committed.
+        let mut member_at = self.is_initial.then_some(0);
+        loop {
+            tokio::time::sleep(self.pause).await;
+            let committed = self.members.committed();
+            if self.is_in(&committed) {
+                member_at = member_at.max(index_of(&committed));
+            }
+            // A learner may have stopped before it saw its own addition committed.
+            let newest = self.raft.server_metrics().borrow_watched().membership_config.clone();
+            if member_at.is_none() && self.is_in(&newest) {
+                member_at = index_of(&newest);
+            }
+            if !matches!(*self.leadership.borrow(), Leadership::Unknown { .. }) {
+                continue;
+            }
+            for (peer, theirs) in self.ask().await {
+                self.members.see(theirs.membership());
+                let is_newer = member_at.is_some() && index_of(&theirs) > member_at;
+                if is_newer && theirs.get_node(&self.id).is_none() {
+                    return peer;
+                }
+            }
+        }
+    }
+
+    /// With this directory: the log may tell of an earlier member of the same id.
+    fn is_in(&self, membership: &StoredMembership) -> bool {
+        membership.get_node(&self.id).is_some_and(|peer| match peer.store {
+            0 => self.is_initial,
+            store => store == self.members.own(),
+        })
+    }
+
+    /// The committed memberships of the members that answer and are new enough to tell.
+    async fn ask(&self) -> Vec<(u64, StoredMembership)> {
+        let known = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let others = known.nodes().filter(|(id, _)| **id != self.id);
+        let answers = others.map(|(id, peer)| async move {
+            let network = self.environment.network.as_ref();
+            let hello = network::meet(network, &self.handshake, *id, &peer.addr).await.ok()?;
+            Some((*id, codec::stored_membership_from_wire(Some(hello.committed?)).ok()?))
+        });
+        join_all(answers).await.into_iter().flatten().collect()
+    }
+}
+
+fn index_of(membership: &StoredMembership) -> Option<u64> {
+    membership.log_id().map(|id| id.index)
+}
+
+fn note(disk: &dyn Disk, work_dir: &Path, end: &FatalError) -> io::Result<()> {
+    let file = open_file(disk, &work_dir.join(FILE)).map_err(io::Error::other)?;
+    file.write(0, format!("{end}\n").as_bytes())?;
+    file.sync_data()
+}
+
+/// Refuses a directory whose node was dismissed.
+pub(crate) fn check(disk: &dyn Disk, work_dir: &Path) -> Result<(), StartError> {
+    let path = work_dir.join(FILE);
+    let io = |source| StartError::Io { path: path.clone(), source };
+    if !disk.holds_data(&path).map_err(io)? {
+        return Ok(());
+    }
+    let file = open_file(disk, &path)?;
+    let length = file.len().map_err(io)?.min(REASON_BYTES_MAX);
+    let mut text = vec![0; usize::try_from(length).expect("it is bounded above")];
+    file.read(0, &mut text).map_err(io)?;
+    Err(StartError::Dismissed { reason: String::from_utf8_lossy(&text).trim().to_owned(), path })
+}

@@ -1,0 +1,70 @@
+//! Calls of ours about the state of members, which the consensus library knows nothing of.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::holdfast::raft as wire;
+
+use super::CALL_TIMEOUT;
+use super::client::{Dialer, Lane};
+use super::transfer::{self, Received};
+use crate::health::divergence;
+use crate::machine::Machine;
+use crate::snapshot::download::Partial;
+
+/// Longest wait until a leader has made a snapshot and begins to send it.
+const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(60);
+
+impl<M: Machine> Dialer<M> {
+    /// Asks a member for its digests.
+    pub(crate) async fn ask_digest(
+        &self,
+        target: u64,
+        request: wire::DigestRequest,
+    ) -> io::Result<wire::DigestResponse> {
+        let connection = self.member(target, Lane::Control)?;
+        let mut client = connection.client(Lane::Control).map_err(io::Error::other)?;
+        let answer = client.digest(connection.request(request)).await;
+        connection.open(answer).map_err(io::Error::other)
+    }
+
+    /// Tells a member that its state is not that of the majority.
+    pub(crate) async fn tell_quarantine(
+        &self,
+        target: u64,
+        request: wire::QuarantineRequest,
+    ) -> io::Result<()> {
+        let connection = self.member(target, Lane::Control)?;
+        let mut client = connection.client(Lane::Control).map_err(io::Error::other)?;
+        let telling = client.quarantine(connection.request(request));
+        let answer = tokio::time::timeout(CALL_TIMEOUT, telling).await?;
+        connection.open(answer).map(drop).map_err(io::Error::other)
+    }
+
+    /// Takes a snapshot of the leader that reaches at least so far.
+    pub(crate) async fn fetch_snapshot(
+        &self,
+        target: u64,
+        at_least: u64,
+        partial: &Arc<Partial>,
+    ) -> io::Result<Received> {
+        let connection = self.member(target, Lane::Bulk)?;
+        let mut client = connection.client(Lane::Bulk).map_err(io::Error::other)?;
+        let found = partial.found()?;
+        let reached = found.as_ref().map(|(_, reached)| wire::SnapshotReached {
+            chunks: reached.chunks,
+            checksum: reached.checksum.to_vec().into(),
+        });
+        let request = wire::FetchRequest {
+            version: divergence::VERSION,
+            at_least,
+            partial: found.map(|(head, _)| head.to_wire()),
+            reached,
+        };
+        let fetching = client.fetch_snapshot(connection.request(request));
+        let answer = tokio::time::timeout(SNAPSHOT_PATIENCE, fetching).await?;
+        let parts = connection.open(answer).map_err(io::Error::other)?;
+        transfer::receive(partial, parts).await.map_err(io::Error::other)
+    }
+}
