@@ -25,14 +25,14 @@ use tonic::{Request, Response, Status, Streaming};
 use proto::convert::agent as convert;
 use proto::holdfast::agent::agent_service_server::{AgentService, AgentServiceServer};
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
-use resources::id::{AgentId, ClusterId, Incarnation, OperationId, Seq, Term};
-use resources::message::{AgentMessage, Fence, MasterMessage, Order};
+use resources::cluster::message::{AgentMessage, Fence, MasterMessage, Order};
 use resources::operation::Operation;
+use resources::resource::value::{Scalar, Value};
 use resources::resource::{
     Disk, Labels, Persistence, Reservation, ReservationKind, Resource, VolumeMode, VolumeMount,
 };
-use resources::role::Role;
-use resources::value::{Scalar, Value};
+use resources::types::id::{AgentId, ClusterId, Incarnation, OperationId, Seq, Term};
+use resources::types::role::Role;
 
 /// Orders of one measurement.
 const ORDERS: u64 = 800;

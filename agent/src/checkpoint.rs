@@ -44,9 +44,9 @@ use redb::{
     Builder, Database, DatabaseError, ReadableDatabase as _, StorageError, TableDefinition,
 };
 
-use resources::collection::Resources;
-use resources::id::CheckpointId;
-use resources::message::AgentInfo;
+use resources::cluster::message::AgentInfo;
+use resources::set::Resources;
+use resources::types::id::CheckpointId;
 
 pub(crate) use self::error::{OpenError, StorageFailure};
 use self::load::LoadError;

@@ -20,11 +20,11 @@ use edge::verbosity::Verbosity;
 use serde::Deserialize;
 use thiserror::Error;
 
-use resources::collection::Resources;
-use resources::id::ClusterId;
-use resources::message::Attribute;
-use resources::parse;
-use resources::role::Role;
+use resources::cluster::message::Attribute;
+use resources::format::parse;
+use resources::set::Resources;
+use resources::types::id::ClusterId;
+use resources::types::role::Role;
 
 use crate::declared;
 

@@ -22,9 +22,11 @@ pub(crate) mod tasks;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use resources::collection::Resources;
-use resources::id::{AgentId, ClusterId, Seq};
-use resources::message::{AgentMessage, Fence, Instruction, MasterMessage, Order, Registration};
+use resources::cluster::message::{
+    AgentMessage, Fence, Instruction, MasterMessage, Order, Registration,
+};
+use resources::set::Resources;
+use resources::types::id::{AgentId, ClusterId, Seq};
 
 use self::carry::{Hand, Origin};
 use self::event::{

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use resources::collection::Resources;
-use resources::form::ResourceForm;
-use resources::parse as grammar;
+use resources::format::parse as grammar;
+use resources::format::wire::ResourceForm;
 use resources::resource::{DiskSourceKind, Resource};
-use resources::role::Role;
+use resources::set::Resources;
+use resources::types::role::Role;
 
 use crate::config::{ConfigError, read_file, wrong};
 

@@ -7,9 +7,9 @@ use std::path::Path;
 
 use tracing::{info, warn};
 
-use resources::collection::Resources;
-use resources::parse;
+use resources::format::parse;
 use resources::resource::Resource;
+use resources::set::Resources;
 
 use crate::RunError;
 use crate::config::{Config, ReconfigurationPolicy};
@@ -102,7 +102,7 @@ pub(crate) fn boot_id(config: &Config) -> String {
 
 #[cfg(test)]
 mod tests {
-    use resources::role::Role;
+    use resources::types::role::Role;
 
     use super::*;
 

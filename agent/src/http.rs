@@ -24,7 +24,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use edge::auth::Viewer;
 use edge::files::Endpoint;
-use edge::patience::{BODY_IS_LATE, BODY_TIME_MAX};
+use edge::timeouts::{BODY_IS_LATE, BODY_TIME_MAX};
 use edge::verbosity::Verbosity;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -134,7 +134,7 @@ async fn answer(server: &Server, request: Request) -> Response {
 async fn metrics_snapshot(server: &Server, query: Option<&str>) -> Response {
     let query = edge::form::parse(query.unwrap_or_default()).unwrap_or_default();
     if let Some(timeout) = query.get("timeout")
-        && let Err(error) = resources::parse::duration(timeout)
+        && let Err(error) = resources::format::parse::duration(timeout)
     {
         return plain(StatusCode::BAD_REQUEST, format!("Invalid timeout '{timeout}': {error}"));
     }

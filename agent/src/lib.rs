@@ -42,7 +42,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{info, warn};
 
-use resources::conversion::Incompatible;
+use resources::operation::conversion::Incompatible;
 
 pub use crate::checkpoint::Storage;
 pub use crate::config::{Config, ConfigError, Flags};

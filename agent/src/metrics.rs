@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use resources::collection::Resources;
+use resources::set::Resources;
 use resources::task::TaskState;
 
 use crate::driver::View;

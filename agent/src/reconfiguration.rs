@@ -6,8 +6,8 @@ use std::path::Path;
 
 use tracing::warn;
 
-use resources::collection::Resources;
-use resources::message::{AgentInfo, Attribute, AttributeValue};
+use resources::cluster::message::{AgentInfo, Attribute, AttributeValue};
+use resources::set::Resources;
 
 use crate::RunError;
 use crate::checkpoint::Stored;
@@ -136,8 +136,8 @@ fn attributes(attributes: &[Attribute]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use resources::parse;
-    use resources::role::Role;
+    use resources::format::parse;
+    use resources::types::role::Role;
 
     use super::*;
 

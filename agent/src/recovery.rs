@@ -9,12 +9,12 @@ use std::time::Duration;
 use rand::Rng as _;
 use tracing::{error, info, warn};
 
-use resources::collection::Resources;
-use resources::conversion::apply_checkpointed;
-use resources::id::{CheckpointId, ClusterId, Incarnation, Seq, Term};
-use resources::message::{AgentInfo, Fence, Order};
+use resources::cluster::message::{AgentInfo, Fence, Order};
 use resources::operation::Operation;
+use resources::operation::conversion::apply_checkpointed;
 use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::{CheckpointId, ClusterId, Incarnation, Seq, Term};
 
 use crate::RunError;
 use crate::checkpoint::{self, Checkpoint, Start, Stored};

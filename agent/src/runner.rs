@@ -23,11 +23,11 @@ use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
-use resources::id::{TaskId, UpdateId};
-use resources::opaque::Opaque;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, StatusSource, TaskInfo, TaskState, TaskStatus};
-use resources::time::Timestamp;
+use resources::types::id::{TaskId, UpdateId};
+use resources::types::raw_message::Opaque;
+use resources::types::time::Timestamp;
 
 use self::attend::Attendant;
 use self::job::JobOrder;

@@ -13,19 +13,19 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::id::{
-    AgentId, CheckpointId, ClusterId, Incarnation, OperationId, Principal, Seq, Term, UpdateId,
-    VolumeId,
-};
-use resources::message::{AgentInfo, AgentMessage, Fence, MasterMessage, Order, Retry};
+use resources::cluster::message::{AgentInfo, AgentMessage, Fence, MasterMessage, Order, Retry};
+use resources::format::parse;
 use resources::operation::Operation;
-use resources::parse;
 use resources::resource::{
     Disk, Labels, Persistence, Reservation, ReservationKind, Resource, VolumeMode, VolumeMount,
 };
-use resources::role::Role;
+use resources::set::Resources;
 use resources::task::StatusUpdate;
+use resources::types::id::{
+    AgentId, CheckpointId, ClusterId, Incarnation, OperationId, Principal, Seq, Term, UpdateId,
+    VolumeId,
+};
+use resources::types::role::Role;
 
 use crate::core::Core;
 use crate::core::event::{Action, Event, Identity, Marker, Memory, VolumeStep, Write};

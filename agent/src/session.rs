@@ -25,8 +25,8 @@ use tracing::debug;
 use proto::convert::agent as convert;
 use proto::holdfast::agent::agent_service_client::AgentServiceClient;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
-use resources::id::Term;
-use resources::message::{MasterMessage, Retry};
+use resources::cluster::message::{MasterMessage, Retry};
+use resources::types::id::Term;
 
 pub use self::lines::{Lines, Wire};
 use self::seeker::{End, Patience, Seeker};

@@ -26,9 +26,9 @@ use rustix::io::Errno;
 use thiserror::Error;
 use tracing::{error, info, warn};
 
-use resources::id::{CheckpointId, Seq};
+use resources::resource::volume_path::volume_path;
 use resources::resource::{DiskSourceKind, Resource};
-use resources::volume_path::volume_path;
+use resources::types::id::{CheckpointId, Seq};
 
 use self::directory::{close_to_others, is_unmounted, marker_of, open_path, open_root, reclaim};
 use self::removal::empty;

@@ -7,10 +7,10 @@
 
 pub mod auth;
 pub mod files;
+pub mod flag_value;
 pub mod form;
-pub mod given;
-pub mod line;
+pub mod keepalive;
 pub mod media;
-pub mod patience;
 pub mod system;
+pub mod timeouts;
 pub mod verbosity;

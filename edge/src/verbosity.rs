@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use resources::id::Principal;
-use resources::parse;
+use resources::format::parse;
+use resources::types::id::Principal;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::Level;

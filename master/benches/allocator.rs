@@ -9,11 +9,11 @@ use criterion::{BenchmarkId, Criterion};
 use master::allocator::agents::Given;
 use master::allocator::types::{AgentResources, FrameworkView, Standing};
 use master::allocator::{Allocation, Allocator, Settings};
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId};
-use resources::parse;
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::format::parse;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use rustix::time::{ClockId, clock_gettime};
 
 struct Cluster {

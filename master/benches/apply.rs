@@ -19,12 +19,12 @@ use master::machine::Replica;
 use master::state::Frozen;
 use master::state::command::{Command, Response, limits};
 use raft::{Batch, Machine};
-use resources::id::LogIndex;
 use resources::operation::Operation;
+use resources::resource::value::{Scalar, Value};
 use resources::resource::{Label, Reservation, ReservationKind, Resource};
-use resources::role::Role;
-use resources::time::Timestamp;
-use resources::value::{Scalar, Value};
+use resources::types::id::LogIndex;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use sha2::{Digest, Sha256};
 
 use self::rig::Log;

@@ -13,13 +13,13 @@ use std::sync::Arc;
 use master::state::OperationState;
 use master::state::command::{CommandKind, Response, limits};
 use mimalloc::MiMalloc;
-use resources::id::AgentId;
 use resources::operation::Operation;
+use resources::resource::value::{Range, Ranges, Scalar, Value};
 use resources::resource::{
     Disk, Label, Persistence, Reservation, ReservationKind, Resource, VolumeMode, VolumeMount,
 };
-use resources::role::Role;
-use resources::value::{Range, Ranges, Scalar, Value};
+use resources::types::id::AgentId;
+use resources::types::role::Role;
 
 use self::rig::Log;
 

@@ -3,8 +3,8 @@
 //! Next: `leader/mod.rs`.
 
 use raft::{Batch, Chunk, CorruptSnapshot, Machine};
-use resources::id::LogIndex;
-use resources::text::Text;
+use resources::types::id::LogIndex;
+use resources::types::shared_str::Text;
 use tokio::sync::watch;
 
 use crate::history::History;

@@ -187,7 +187,7 @@ fn access_control_lists_come_inline_or_from_a_file() {
     {
         let config = config(&[&format!("--acls={value}")]).unwrap();
         let may = |name: &str| {
-            let principal = resources::id::Principal::new(name);
+            let principal = resources::types::id::Principal::new(name);
             config.authorizer.may(Some(&principal), master::auth::Action::RegisterAgent, None)
         };
         assert!(may("a") && !may("b"), "{value}");

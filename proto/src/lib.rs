@@ -10,8 +10,8 @@ pub mod convert;
 mod fields;
 pub mod json;
 pub mod limits;
-mod pen;
 pub mod recordio;
+mod writer;
 pub mod zk;
 
 mod generated {

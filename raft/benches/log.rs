@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use raft::{Batch, Chunk, CorruptSnapshot, Leadership, Limits, Machine, Node, NodeConfig};
-use resources::id::{LogIndex, MasterId};
-use resources::time::Timestamp;
+use resources::types::id::{LogIndex, MasterId};
+use resources::types::time::Timestamp;
 
 const TIME: Duration = Duration::from_secs(3);
 const HISTORY: u64 = 1_000_000;

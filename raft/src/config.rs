@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 
 /// Everything a node needs to know before it starts.
 #[derive(Debug, Clone)]

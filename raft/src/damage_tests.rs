@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use prost::Message;
 use proto::holdfast::raft as wire;
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 use sha2::{Digest as _, Sha256};
 
 use self::damage::{bounded, config, damaged};

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 
 /// Why a node did not start. Each is one clear line for the operator.
 #[derive(Debug, Error)]

@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use resources::id::LogIndex;
-use resources::time::Timestamp;
+use resources::types::id::LogIndex;
+use resources::types::time::Timestamp;
 
 /// Largest chunk that [`Machine::chunks`] may yield, in bytes.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;

@@ -9,7 +9,7 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use parking_lot::Mutex;
-use resources::id::{LogIndex, MasterId, Term};
+use resources::types::id::{LogIndex, MasterId, Term};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

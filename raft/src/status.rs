@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use resources::id::{LogIndex, MasterId, Term};
+use resources::types::id::{LogIndex, MasterId, Term};
 
 use crate::health::divergence::Compared;
 use crate::health::quarantine::Diverged;

@@ -5,12 +5,12 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use resources::collection::Resources;
-use resources::id::Principal;
 use resources::operation::Operation;
+use resources::resource::value::{Scalar, Value};
 use resources::resource::{Label, Reservation, ReservationKind, Resource};
-use resources::role::Role;
-use resources::value::{Scalar, Value};
+use resources::set::Resources;
+use resources::types::id::Principal;
+use resources::types::role::Role;
 
 /// Reservations on the agent.
 const SIZES: [usize; 3] = [0, 2_000, 50_000];

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use resources::capability::FrameworkCapability;
-use resources::form::ResourceForm;
-use resources::id::{AgentId, Principal};
-use resources::operation::Operation;
-use resources::parse;
+use resources::cluster::capability::FrameworkCapability;
+use resources::format::parse;
+use resources::format::wire::ResourceForm;
+use resources::operation::validate::{FrameworkCaller, InvalidOperation, ListField};
+use resources::operation::{Operation, validate};
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::validate::{self, FrameworkCaller, InvalidOperation, ListField};
+use resources::types::id::{AgentId, Principal};
+use resources::types::role::Role;
 use serde_json::{Value, json};
 
 /// No message of this crate is longer, whatever it quotes.

@@ -2,15 +2,14 @@
 //! (`Resources::apply`): a table for each rule of spec §2.2 that has no conformance case in
 //! this crate.
 
-use resources::collection::Resources;
-use resources::form::ResourceForm;
-use resources::id::Principal;
-use resources::operation::Operation;
-use resources::parse;
+use resources::format::parse;
+use resources::format::wire::ResourceForm;
+use resources::operation::{Operation, validate};
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::validate;
-use resources::value::Scalar;
+use resources::resource::value::Scalar;
+use resources::set::Resources;
+use resources::types::id::Principal;
+use resources::types::role::Role;
 
 /// Reads one resource: name, size, the top of the stack for `ads`, further fields.
 fn resource(name: &str, size: f64, reservation: &str, more: &str) -> Resource {
@@ -105,8 +104,10 @@ fn create_and_destroy() {
     check(create(vec![resource("disk", 1.0, OPS, "")]), "not a persistent volume");
     let unreserved = Resource { reservations: Vec::new().into(), ..volume("v", "data", "") };
     check(create(vec![unreserved]), "unreserved");
-    let empty =
-        Resource { value: resources::value::Value::Scalar(Scalar::ZERO), ..volume("v", "a", "") };
+    let empty = Resource {
+        value: resources::resource::value::Value::Scalar(Scalar::ZERO),
+        ..volume("v", "a", "")
+    };
     check(create(vec![empty.clone()]), "more than nothing");
     check(Operation::Destroy { volumes: vec![empty] }, "more than nothing");
     check(Operation::Destroy { volumes: vec![volume("v", "/else/where", "")] }, "ok");
@@ -158,7 +159,7 @@ fn a_resized_volume_keeps_its_mount_and_creator() {
     let addition = resource("disk", 5.0, OPS, "").into();
     total.apply(&Operation::Grow { volume: asked.into(), addition }).unwrap();
     let expected = Resource {
-        value: resources::value::Value::Scalar(Scalar::from_milli(15_000)),
+        value: resources::resource::value::Value::Scalar(Scalar::from_milli(15_000)),
         ..volume("v", "data", "")
     };
     assert_eq!(total.iter().collect::<Vec<_>>(), [&expected]);

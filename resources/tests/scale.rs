@@ -5,11 +5,11 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
 use peak_alloc::PeakAlloc;
-use resources::collection::Resources;
 use resources::operation::Operation;
+use resources::resource::value::{Range, Ranges, Value};
 use resources::resource::{Labels, Reservation, ReservationKind, Resource};
-use resources::role::Role;
-use resources::value::{Range, Ranges, Value};
+use resources::set::Resources;
+use resources::types::role::Role;
 
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use master::offline::dump;
 use master::offline::dump::Dump;
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 
 use super::client::Client;
 use super::output::{Output, print};

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use resources::parse;
+use resources::format::parse;
 use serde_json::{Value, json};
 
 use super::call::{Key, Mutating};

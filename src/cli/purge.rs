@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use resources::resource::Label;
-use resources::role::Role;
+use resources::types::role::Role;
 use serde_json::{Value, json};
 
 use super::client::Client;

@@ -1,9 +1,9 @@
 //! `holdfast quota list|set|remove`.
 
 use clap::{Args, Subcommand};
-use resources::quantity::{InvalidQuantities, Limits, Quantities};
-use resources::role::Role;
-use resources::value::Scalar;
+use resources::resource::quantity::{InvalidQuantities, Limits, Quantities};
+use resources::resource::value::Scalar;
+use resources::types::role::Role;
 use serde_json::{Map, Value, json};
 
 use super::client::Client;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use master::offline::recovery::{Report, Survivor};
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 use serde_json::json;
 
 use super::escape;

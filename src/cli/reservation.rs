@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
-use resources::id::Principal;
-use resources::lease::{TTL_LABEL, TTL_MIN};
+use resources::resource::lease::{TTL_LABEL, TTL_MIN};
 use resources::resource::{Label, Reservation, ReservationKind, Resource};
-use resources::role::Role;
+use resources::types::id::Principal;
+use resources::types::role::Role;
 use serde_json::Value;
 
 use super::client::Client;

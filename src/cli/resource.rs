@@ -1,11 +1,11 @@
 //! Resources as operators write them (`cpus:1;mem:128`) and as masters list them. Built on the
 //! vocabulary crate: the same parser and the same text as everywhere. Next: `agent.rs`.
 
-use resources::form::{Format, ResourceForm};
-use resources::parse;
+use resources::format::parse;
+use resources::format::wire::{Format, ResourceForm};
+use resources::resource::value::Value as Amount;
 use resources::resource::{Label, Labels, Reservation, Resource};
-use resources::role::Role;
-use resources::value::Value as Amount;
+use resources::types::role::Role;
 use serde_json::{Value, json};
 
 use super::output::text;
@@ -35,7 +35,7 @@ impl Held {
     /// Principal of the top reservation.
     pub(super) fn principal(&self) -> &str {
         let principal = self.top().and_then(|top| top.principal.as_ref());
-        principal.map_or("", resources::id::Principal::as_str)
+        principal.map_or("", resources::types::id::Principal::as_str)
     }
 }
 
@@ -137,7 +137,7 @@ pub(super) fn summary(summary: &Value) -> String {
 
 /// An amount of a scalar resource as `{"value": …}`.
 pub(super) fn scalar(value: &Amount) -> Value {
-    let amount = value.as_scalar().map(resources::value::Scalar::to_f64);
+    let amount = value.as_scalar().map(resources::resource::value::Scalar::to_f64);
     json!({"value": amount})
 }
 

@@ -1,7 +1,7 @@
 //! `holdfast role list|guard|unguard`.
 
 use clap::{Args, Subcommand};
-use resources::role::Role;
+use resources::types::role::Role;
 use serde_json::{Value, json};
 
 use super::client::Client;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use master::offline::backup::{AgentSummary, Backup, Summary};
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 use serde_json::{Value, json};
 
 use super::client::Client;

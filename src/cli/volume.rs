@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use resources::id::{Principal, VolumeId};
+use resources::resource::value::Value as Amount;
 use resources::resource::{Persistence, Resource, VolumeMode, VolumeMount};
-use resources::role::Role;
-use resources::value::Value as Amount;
+use resources::types::id::{Principal, VolumeId};
+use resources::types::role::Role;
 use serde_json::{Value, json};
 
 use super::call::query;
@@ -185,7 +185,7 @@ pub(super) struct Resize {
 }
 
 fn volume_id(text: &str) -> Result<VolumeId, String> {
-    text.parse().map_err(|error: resources::id::InvalidId| error.to_string())
+    text.parse().map_err(|error: resources::types::id::InvalidId| error.to_string())
 }
 
 /// Runs one.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use resources::role::Role;
-use resources::weight::Weight;
+use resources::cluster::weight::Weight;
+use resources::types::role::Role;
 use serde_json::{Value, json};
 
 use super::client::Client;

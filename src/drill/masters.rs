@@ -91,5 +91,5 @@ fn number(count: u32) -> usize {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    resources::parse::duration(text).map_err(|error| error.to_string())
+    resources::format::parse::duration(text).map_err(|error| error.to_string())
 }

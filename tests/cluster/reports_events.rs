@@ -9,9 +9,9 @@ use chaos::cluster::Member;
 use chaos::process::Signal;
 use chaos::wait;
 use proto::recordio::Decoder;
-use resources::collection::Resources;
-use resources::form::ResourceForm;
+use resources::format::wire::ResourceForm;
 use resources::resource::Resource;
+use resources::set::Resources;
 use serde_json::{Value, json};
 
 use crate::harness::{DEADLINE, Dev};

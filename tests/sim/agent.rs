@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use raft::adapter::env::{Disk, File, Network};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use resources::id::Seq;
 use resources::resource::Resource;
+use resources::types::id::Seq;
 use tokio::sync::watch;
 
 use crate::disk::SimDisk;

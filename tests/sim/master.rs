@@ -13,7 +13,7 @@ use master::{Master, World};
 use parking_lot::Mutex;
 use raft::adapter::env::Network;
 use raft::{Environment, Limits, StartError};
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 use tokio::runtime::Handle;
 
 use crate::acks::{Gate, Gated};

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent::Told;
-use resources::id::{OperationId, Seq, Term};
-use resources::message::{Fence, Settled};
+use resources::cluster::message::{Fence, Settled};
+use resources::types::id::{OperationId, Seq, Term};
 
 use crate::checks::Broken;
 use crate::witness::Rivals;

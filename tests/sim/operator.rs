@@ -11,7 +11,7 @@ use hyper::{Method, StatusCode};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use resources::id::OperationId;
+use resources::types::id::OperationId;
 use serde_json::json;
 
 use crate::checks::Broken;

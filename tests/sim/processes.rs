@@ -9,10 +9,10 @@ use agent::{ProcessEvent, Processes};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use resources::id::TaskId;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, TaskInfo, TaskState};
-use resources::time::Timestamp;
+use resources::types::id::TaskId;
+use resources::types::time::Timestamp;
 
 use crate::agent::volume_name;
 use crate::master::wall_time;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
-use resources::id::Term;
+use resources::types::id::Term;
 use serde_json::json;
 
 use crate::checks::Broken;

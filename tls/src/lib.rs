@@ -8,7 +8,7 @@
 
 mod configs;
 mod files;
-mod refusal;
+mod handshake_error;
 mod renewal;
 mod stream;
 
@@ -28,11 +28,11 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::configs::Configs;
-use crate::refusal::Refusals;
+use crate::handshake_error::Refusals;
 
 pub use crate::configs::Clients;
 pub use crate::files::{Files, LoadError, Part};
-pub use crate::refusal::reason;
+pub use crate::handshake_error::reason;
 pub use crate::stream::{Parked, Stream};
 
 /// How long the other side may take for its part of a handshake.

@@ -1,11 +1,11 @@
 //! Rows of a checkpoint as a broken disk gives them: none makes a start panic.
 
 use proptest::prelude::*;
-use resources::id::{ClusterId, Incarnation, OperationId, Seq, Term};
-use resources::message::{Fence, Order, Outcome, Settled};
+use resources::cluster::message::{Fence, Order, Outcome, Settled};
+use resources::format::parse;
 use resources::operation::Operation;
-use resources::parse;
-use resources::role::Role;
+use resources::types::id::{ClusterId, Incarnation, OperationId, Seq, Term};
+use resources::types::role::Role;
 
 use self::damage::{bounded, config, damaged};
 use super::load::decode;

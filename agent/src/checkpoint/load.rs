@@ -4,12 +4,12 @@
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableError};
 use serde::de::DeserializeOwned;
 
-use resources::collection::Resources;
-use resources::id::{ExecutorId, FrameworkId, TaskId, VolumeId};
-use resources::message::Order;
+use resources::cluster::message::Order;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::set::Resources;
 use resources::task::ExecutorName;
+use resources::types::id::{ExecutorId, FrameworkId, TaskId, VolumeId};
+use resources::types::role::Role;
 
 use super::row::{SettledRow, VolumeRow};
 use super::{

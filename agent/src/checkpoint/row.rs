@@ -6,11 +6,11 @@ use std::sync::Arc;
 use redb::WriteTransaction;
 use serde::{Deserialize, Serialize};
 
-use resources::id::{OperationId, Seq};
-use resources::message::{Outcome, Settled};
+use resources::cluster::message::{Outcome, Settled};
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::value::{ItemSet, Ranges, Scalar, Value};
+use resources::resource::value::{ItemSet, Ranges, Scalar, Value};
+use resources::types::id::{OperationId, Seq};
 
 use super::{
     EXECUTORS, FRAMEWORKS, HEARD, INTENTS, META, RESOURCES, SETTLED, STATUSES, StorageFailure,

@@ -1,11 +1,11 @@
 //! The file: reopened, damaged, newer, taken.
 
-use resources::id::{ClusterId, Incarnation, OperationId, Seq, Term};
-use resources::message::{Fence, Order, Outcome, Settled};
+use resources::cluster::message::{Fence, Order, Outcome, Settled};
+use resources::format::parse;
 use resources::operation::Operation;
-use resources::parse;
 use resources::resource::{Labels, Reservation, ReservationKind, Resource};
-use resources::role::Role;
+use resources::types::id::{ClusterId, Incarnation, OperationId, Seq, Term};
+use resources::types::role::Role;
 
 use super::*;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use clap::{ArgAction, Args};
 use edge::auth::{Acls, Authenticator, Authorizer, Credentials, Required};
-use edge::given;
+use edge::flag_value;
 
 use super::{ConfigError, read_file, wrong};
 use crate::runner::token::Tokens;
@@ -85,13 +85,13 @@ impl AccessFlags {
 
 fn credentials_of(file: &str) -> Result<Credentials, ConfigError> {
     const FLAG: &str = "http-credentials";
-    let text = read_file(FLAG, given::path(file))?;
+    let text = read_file(FLAG, flag_value::path(file))?;
     let fail = |error| wrong(FLAG, format!("{file}: {error}"), "credentials in Mesos' JSON form");
     Credentials::parse(&text).map_err(fail)
 }
 
 fn acls_of(lists: &str) -> Result<Acls, ConfigError> {
     let fail = |reason: String| wrong("acls", reason, "Mesos' access control lists");
-    let text = given::content(lists).map_err(|error| fail(format!("{lists}: {error}")))?;
+    let text = flag_value::content(lists).map_err(|error| fail(format!("{lists}: {error}")))?;
     Acls::parse(&text).map_err(|error| fail(error.to_string()))
 }

@@ -37,7 +37,7 @@ fn parse(flag: &str) -> Result<BTreeMap<String, String>, ConfigError> {
         let expected = r#"a JSON object of strings such as {"NAME":"value"}, or a file of it"#;
         wrong(FLAG, format!("{}: {why}", shown(flag)), expected)
     };
-    let text = edge::given::content(flag).map_err(|error| fail(error.to_string()))?;
+    let text = edge::flag_value::content(flag).map_err(|error| fail(error.to_string()))?;
     let variables: BTreeMap<String, String> = serde_json::from_str(&text)
         .map_err(|error| fail(format!("line {} column {}", error.line(), error.column())))?;
     for (name, value) in &variables {

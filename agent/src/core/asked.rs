@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use resources::id::{FrameworkId, TaskId};
-use resources::message::{AgentMessage, Instruction};
+use resources::cluster::message::{AgentMessage, Instruction};
 use resources::task::ExecutorName;
+use resources::types::id::{FrameworkId, TaskId};
 
 use super::event::{Action, Write};
 use super::tasks::CompletedTask;

@@ -11,12 +11,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use resources::collection::Resources;
-use resources::id::Seq;
-use resources::message::{Order, Outcome, Settled};
-use resources::opaque::Opaque;
+use resources::cluster::message::{Order, Outcome, Settled};
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::Seq;
+use resources::types::raw_message::Opaque;
 
 use super::event::{
     Action, Attempt, Ended, Marker, VolumeKey, VolumeRecord, VolumeStep, Write, operation_name,

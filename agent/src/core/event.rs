@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use super::shown::Shown;
 use super::tasks::TaskMemory;
 use super::tasks::event::{Run, TaskEvent, TaskWrite};
-use resources::id::{AgentId, OperationId, Seq, VolumeId};
-use resources::message::{
+use resources::cluster::message::{
     AgentInfo, AgentMessage, Fence, MasterMessage, Order, Outcome, Retry, Settled,
 };
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::types::id::{AgentId, OperationId, Seq, VolumeId};
+use resources::types::role::Role;
 
 /// Something that happened to the agent.
 #[derive(Debug, Clone)]
@@ -410,7 +410,7 @@ impl fmt::Display for Action {
 #[derive(Debug, Clone)]
 pub(crate) struct Identity {
     /// Random name of the work directory.
-    pub(crate) checkpoint_id: resources::id::CheckpointId,
+    pub(crate) checkpoint_id: resources::types::id::CheckpointId,
     /// Raised at each start.
     pub(crate) boot_counter: u64,
     /// What the agent says of itself.

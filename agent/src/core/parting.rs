@@ -3,8 +3,8 @@
 //! chose after its disk was restored. What it holds stays on its disk in each case. Next:
 //! `core/tasks.rs`.
 
-use resources::id::Seq;
-use resources::message::AgentMessage;
+use resources::cluster::message::AgentMessage;
+use resources::types::id::Seq;
 
 use super::event::{Action, Pause, Write};
 use super::{Core, Session};

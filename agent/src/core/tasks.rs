@@ -17,10 +17,10 @@ mod status;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use resources::id::{AgentId, FrameworkId, Seq};
-use resources::message::ExecutorExit;
-use resources::opaque::Opaque;
+use resources::cluster::message::ExecutorExit;
 use resources::task::{ExecutorName, TaskState};
+use resources::types::id::{AgentId, FrameworkId, Seq};
+use resources::types::raw_message::Opaque;
 
 use self::event::{Clock, Doom, Facts, Run, Settings, TaskWrite, executor_name};
 use self::row::{ExecutorKind, ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow, Traits};

@@ -9,11 +9,11 @@ use tokio::sync::{mpsc, watch};
 use tracing::{debug, error};
 
 use proto::mesos::v1::executor::Event as ExecutorEvent;
-use resources::id::Seq;
-use resources::message::{AgentMessage, Fence, Instruction, MasterMessage, Order};
+use resources::cluster::message::{AgentMessage, Fence, Instruction, MasterMessage, Order};
 use resources::operation::Operation;
 use resources::task::ExecutorName;
-use resources::time::Timestamp;
+use resources::types::id::Seq;
+use resources::types::time::Timestamp;
 
 use super::abort;
 use super::handle::{ExecutorRefusal, Input, Signal, State, Stream, StreamId, Subscription};

@@ -13,11 +13,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use resources::id::{CheckpointId, Seq, TaskId};
-use resources::message::{AgentInfo, AgentMessage, Fence, MasterMessage, Settled};
-use resources::opaque::Opaque;
+use resources::cluster::message::{AgentInfo, AgentMessage, Fence, MasterMessage, Settled};
 use resources::task::{ExecutorName, StatusSource, TaskState, TaskStatus};
-use resources::time::Timestamp;
+use resources::types::id::{CheckpointId, Seq, TaskId};
+use resources::types::raw_message::Opaque;
+use resources::types::time::Timestamp;
 
 use self::ground::Ground;
 pub use self::ground::{Directories, Held, Home};

@@ -7,9 +7,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::debug;
 
 use proto::mesos::v1::executor::Event as ExecutorEvent;
-use resources::id::{AgentId, TaskId};
-use resources::message::{AgentMessage, Fence, MasterMessage};
+use resources::cluster::message::{AgentMessage, Fence, MasterMessage};
 use resources::task::{ExecutorName, TaskStatus};
+use resources::types::id::{AgentId, TaskId};
 
 use super::View;
 use crate::core::event::{Event, Pause};

@@ -2,8 +2,8 @@
 
 use tracing::{debug, info, info_span};
 
-use resources::id::AgentId;
-use resources::message::{Outcome, Settled};
+use resources::cluster::message::{Outcome, Settled};
+use resources::types::id::AgentId;
 
 use super::desk::Desk;
 use crate::core::event::Write;

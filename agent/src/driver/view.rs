@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId, Seq};
-use resources::message::Order;
+use resources::cluster::message::Order;
+use resources::set::Resources;
 use resources::task::ExecutorName;
+use resources::types::id::{AgentId, FrameworkId, Seq};
 
 use crate::core::event::{Ended, Identity, Unavailable};
 use crate::core::tasks::CompletedTask;

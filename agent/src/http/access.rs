@@ -8,8 +8,8 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use edge::auth::{Action, Realm, Viewer};
 use proto::mesos::v1;
-use resources::id::{FrameworkId, Principal};
 use resources::task::ExecutorName;
+use resources::types::id::{FrameworkId, Principal};
 
 use super::{Server, plain, shapes};
 use crate::core::tasks::row::{ExecutorKind, FrameworkRow};

@@ -15,10 +15,10 @@ use proto::json;
 use proto::mesos::v1;
 use proto::mesos::v1::agent::call::Type;
 use proto::mesos::v1::agent::{Call, Response, response};
-use resources::form::Format;
-use resources::id::{AgentId, OperationId};
-use resources::message::Outcome;
+use resources::cluster::message::Outcome;
+use resources::format::wire::Format;
 use resources::operation::Operation;
+use resources::types::id::{AgentId, OperationId};
 
 use super::{Server, about, access, plain, process, shapes};
 use crate::core::event::{Ended, Identity};

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use resources::collection::Resources;
 use resources::resource::Resource;
+use resources::set::Resources;
 use serde_json::{Value, json};
 
 use super::{frameworks, shapes};

@@ -19,9 +19,9 @@ use proto::mesos::v1;
 use proto::mesos::v1::executor::call::Type;
 use proto::mesos::v1::executor::{Call, Event, event};
 use proto::{json, recordio};
-use resources::id::{ExecutorId, FrameworkId, TaskId};
-use resources::opaque::Opaque;
 use resources::task::{ExecutorName, StatusSource, TaskState, TaskStatus};
+use resources::types::id::{ExecutorId, FrameworkId, TaskId};
+use resources::types::raw_message::Opaque;
 
 use super::api::{bad, decode, not_acceptable};
 use super::plain;

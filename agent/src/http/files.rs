@@ -8,7 +8,7 @@ use axum::response::Response;
 use edge::auth::{Action, Viewer};
 use edge::files::{Endpoint, FileError, Files, Found, Shown, look};
 use edge::form;
-use resources::volume_path::volume_path;
+use resources::resource::volume_path::volume_path;
 
 use super::access::Users;
 use super::{Server, api, json_answer, plain, ready, recovering};

@@ -5,8 +5,8 @@ use prost::{Message, Name};
 use serde_json::{Value, json};
 
 use proto::json as wire_json;
-use resources::collection::Resources;
-use resources::id::FrameworkId;
+use resources::set::Resources;
+use resources::types::id::FrameworkId;
 
 use super::shapes::{executor_info, framework_info, stored, task};
 use super::state::summary;

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
-use edge::line;
-use edge::patience::{self, Conduct, HEAD_TIME_MAX};
+use edge::timeouts::{Conduct, HEAD_TIME_MAX};
+use edge::{keepalive, timeouts};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -86,7 +86,7 @@ async fn open(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>) -> Option<(
         debug!(%error, "connection without TCP_NODELAY");
     }
     let is_local = peer.ip().is_loopback() || stream.local_addr().ok()?.ip() == peer.ip();
-    if !is_local && let Err(error) = line::watch(&stream) {
+    if !is_local && let Err(error) = keepalive::watch(&stream) {
         debug!(%error, "nobody watches this connection");
     }
     let mut stream = match tls {
@@ -125,7 +125,7 @@ async fn converse(
             Ok::<_, Infallible>(seen.watch(answer, version))
         }
     });
-    let mut builder = patience::server();
+    let mut builder = timeouts::server();
     if client == Client::Executor {
         builder.http1().header_read_timeout(None);
     }

@@ -7,10 +7,10 @@ use proto::convert::resource::list_to_wire;
 use proto::convert::status;
 use proto::mesos::v1;
 use proto::mesos::v1::agent::response;
-use resources::form::Format;
-use resources::id::FrameworkId;
-use resources::opaque::Opaque;
+use resources::format::wire::Format;
 use resources::resource::Resource;
+use resources::types::id::FrameworkId;
+use resources::types::raw_message::Opaque;
 
 use crate::core::tasks::row::{ExecutorKind, FrameworkRow};
 use crate::driver::{ExecutorView, TaskView, View};
@@ -20,7 +20,7 @@ pub(super) fn stored<T: prost::Message + Default>(bytes: &Opaque) -> T {
     T::decode(bytes.as_bytes()).unwrap_or_default()
 }
 
-fn allocated(resources: &[Resource], role: &resources::role::Role) -> Vec<v1::Resource> {
+fn allocated(resources: &[Resource], role: &resources::types::role::Role) -> Vec<v1::Resource> {
     let allocated = resources.iter().map(|resource| resource.clone().allocated_to(role));
     let allocated: Vec<Resource> = allocated.collect();
     list_to_wire(&allocated, Format::Post)

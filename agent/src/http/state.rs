@@ -7,11 +7,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use edge::auth::Viewer;
 use serde_json::{Map, Value, json};
 
-use resources::collection::Resources;
-use resources::form::Format;
-use resources::message::{Attribute, AttributeValue};
-use resources::resource::Resource;
-use resources::value;
+use resources::cluster::message::{Attribute, AttributeValue};
+use resources::format::wire::Format;
+use resources::resource::{Resource, value};
+use resources::set::Resources;
 
 use super::{Server, access, frameworks};
 use crate::core::event::Unavailable;

@@ -17,10 +17,10 @@ use tokio::task::spawn_blocking;
 use tracing::{debug, error, info, warn};
 
 use proto::mesos::v1;
-use resources::id::TaskId;
-use resources::opaque::Opaque;
 use resources::task::{ExecutorName, StatusSource, TaskStatus};
-use resources::time::Timestamp;
+use resources::types::id::TaskId;
+use resources::types::raw_message::Opaque;
+use resources::types::time::Timestamp;
 
 use super::job::{
     self, Claim, Finding, Job, JobOrder, PROOF_VERSION, Proof, Record, SOCKET, TaskPlan, framed,

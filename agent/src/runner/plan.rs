@@ -11,10 +11,10 @@ use proto::convert::task::unsupported::{self, RunBy};
 use proto::mesos::v1;
 use proto::mesos::v1::environment::variable;
 use proto::mesos::v1::framework_info::capability::Type as Capability;
-use resources::opaque::Opaque;
 use resources::resource::{Resource, VolumeMode};
-use resources::role::Role;
 use resources::task::{Launch, TaskInfo};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
 
 use super::check;
 use super::job::{FilePlan, GroupPlan, Job, ProcessPlan, Program, TASKS, TaskPlan, VolumePlan};

@@ -8,10 +8,10 @@ use tracing::warn;
 use proto::convert::resource::list_to_wire;
 use proto::mesos::v1;
 use proto::mesos::v1::executor::{Event, event};
-use resources::form::Format;
-use resources::opaque::Opaque;
+use resources::format::wire::Format;
 use resources::resource::Resource;
 use resources::task::TaskInfo;
+use resources::types::raw_message::Opaque;
 
 use super::plan::{Site, decode};
 use crate::core::tasks::event::Tell;
@@ -60,7 +60,7 @@ impl Stream {
 
     fn event(&self, tell: Tell, site: &Site) -> Result<Event, String> {
         let of = |kind: event::Type| Event { r#type: Some(kind.into()), ..Event::default() };
-        let task_id = |id: resources::id::TaskId| v1::TaskId { value: id.to_string() };
+        let task_id = |id: resources::types::id::TaskId| v1::TaskId { value: id.to_string() };
         Ok(match tell {
             Tell::Subscribed(row, framework) => Event {
                 subscribed: Some(event::Subscribed {

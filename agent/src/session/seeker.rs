@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
-use resources::id::Term;
+use resources::types::id::Term;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 

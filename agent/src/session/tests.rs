@@ -13,12 +13,12 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 use proto::holdfast::agent::agent_service_server::{AgentService, AgentServiceServer};
-use resources::id::{AgentId, ClusterId, Incarnation, OperationId, Seq};
-use resources::message::{AgentMessage, Fence, Order, Registration};
+use resources::cluster::message::{AgentMessage, Fence, Order, Registration};
+use resources::format::parse;
 use resources::operation::Operation;
-use resources::parse;
 use resources::resource::{Labels, Reservation, ReservationKind};
-use resources::role::Role;
+use resources::types::id::{AgentId, ClusterId, Incarnation, OperationId, Seq};
+use resources::types::role::Role;
 
 use super::*;
 use crate::driver::Driver;

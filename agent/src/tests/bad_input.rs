@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 
 use tokio::net::TcpListener;
 
-use resources::message::MasterMessage;
+use resources::cluster::message::MasterMessage;
 
 use super::rig::{Agent, Kind, Mounted, Rig, config, folder, image, mount_at, unmount};
 use crate::RunError;
@@ -55,7 +55,7 @@ fn master_of_another_cluster_is_never_obeyed() {
         let mut agent = rig.start();
         agent.step(crate::core::event::Event::Opened);
         agent.receive_from("d", MasterMessage::Ping);
-        assert!(!agent.sent.contains(&resources::message::AgentMessage::Pong));
+        assert!(!agent.sent.contains(&resources::cluster::message::AgentMessage::Pong));
         assert_eq!(agent.exit, None, "its own masters may still be there");
     }
     assert!(rig.directory("v1").is_dir());

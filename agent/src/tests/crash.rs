@@ -6,8 +6,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use resources::collection::Resources;
-use resources::message::Order;
+use resources::cluster::message::Order;
+use resources::set::Resources;
 
 use super::rig::{Agent, Kind, Mounted, Rig, folder};
 

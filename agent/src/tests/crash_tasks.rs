@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use resources::message::Order;
+use resources::cluster::message::Order;
 use resources::task::TaskState;
 
 use super::pilot::{Task, launch};

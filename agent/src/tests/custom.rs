@@ -8,7 +8,7 @@ use axum::http::header::CONTENT_TYPE;
 use futures::StreamExt as _;
 use proto::mesos::v1;
 use proto::recordio::Decoder;
-use resources::message::{AgentMessage, Instruction, MasterMessage};
+use resources::cluster::message::{AgentMessage, Instruction, MasterMessage};
 use resources::task::{StatusReason, TaskState};
 use serde_json::{Value, json};
 

@@ -11,8 +11,8 @@ use std::path::Path;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use resources::id::{AgentId, Seq};
-use resources::message::{AgentMessage, Order};
+use resources::cluster::message::{AgentMessage, Order};
+use resources::types::id::{AgentId, Seq};
 
 use super::rig::{Agent, Kind, Mounted, Rig, config, image};
 

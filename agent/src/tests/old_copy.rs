@@ -6,8 +6,8 @@ use std::fs;
 
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
-use resources::id::Seq;
-use resources::message::Order;
+use resources::cluster::message::Order;
+use resources::types::id::Seq;
 
 use super::rig::{Kind, Mounted, Rig, folder};
 use crate::core::event::Write;

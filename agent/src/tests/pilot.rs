@@ -7,16 +7,18 @@ use prost::Message as _;
 use tokio::sync::mpsc;
 
 use proto::mesos::v1;
-use resources::id::{
+use resources::cluster::message::{
+    AgentMessage, ExecutorExit, Fence, Instruction, MasterMessage, Order,
+};
+use resources::format::parse;
+use resources::operation::Operation;
+use resources::resource::Resource;
+use resources::task::{ExecutorInfo, ExecutorName, Launch, StatusUpdate, TaskInfo, TaskState};
+use resources::types::id::{
     AgentId, ClusterId, ExecutorId, FrameworkId, Incarnation, OperationId, Seq, TaskId, Term,
 };
-use resources::message::{AgentMessage, ExecutorExit, Fence, Instruction, MasterMessage, Order};
-use resources::opaque::Opaque;
-use resources::operation::Operation;
-use resources::parse;
-use resources::resource::Resource;
-use resources::role::Role;
-use resources::task::{ExecutorInfo, ExecutorName, Launch, StatusUpdate, TaskInfo, TaskState};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
 
 use super::rig::{self, Rig};
 use crate::driver::{Driver, Handle, State, Stream, StreamId};

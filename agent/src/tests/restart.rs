@@ -1,6 +1,6 @@
 //! Restarts with other flags and after reboots (spec §7.5). A refused start changes no byte.
 
-use resources::id::{AgentId, Seq};
+use resources::types::id::{AgentId, Seq};
 
 use super::rig::{Agent, Rig, image, one_line};
 use super::rig::{Kind, config};

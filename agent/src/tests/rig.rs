@@ -11,10 +11,10 @@ use std::time::Duration;
 use clap::Parser;
 use tempfile::TempDir;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, ClusterId, Incarnation, Seq, Term};
-use resources::message::{AgentMessage, Fence, MasterMessage, Order, Registration};
+use resources::cluster::message::{AgentMessage, Fence, MasterMessage, Order, Registration};
 use resources::operation::Operation;
+use resources::set::Resources;
+use resources::types::id::{AgentId, ClusterId, Incarnation, Seq, Term};
 
 pub(crate) use self::mounted::{Mounted, mount_at, unmount};
 use crate::RunError;
@@ -327,8 +327,8 @@ impl Agent {
     pub(crate) fn failures(&self) -> Vec<String> {
         let ended = self.recovered.core.ended();
         let failed = ended.filter_map(|ended| match &ended.settled.outcome {
-            resources::message::Outcome::Finished => None,
-            resources::message::Outcome::Failed { reason } => Some(reason.clone()),
+            resources::cluster::message::Outcome::Finished => None,
+            resources::cluster::message::Outcome::Failed { reason } => Some(reason.clone()),
         });
         failed.collect()
     }

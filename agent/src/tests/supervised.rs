@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use proto::mesos::v1;
-use resources::message::MasterMessage;
+use resources::cluster::message::MasterMessage;
 use resources::resource::{Resource, VolumeMode};
 use resources::task::{StatusReason, TaskState};
 

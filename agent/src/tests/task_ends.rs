@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use resources::message::MasterMessage;
+use resources::cluster::message::MasterMessage;
 use resources::task::TaskState;
 
 use super::pilot::{Pilot, Task, default_executor, launch, sandbox, wait_for};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use proto::mesos::v1;
-use resources::message::MasterMessage;
+use resources::cluster::message::MasterMessage;
 use resources::operation::Operation;
 use resources::resource::{Resource, VolumeMode};
 use resources::task::TaskState;

@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
-use resources::id::{ExecutorId, FrameworkId, TaskId, UpdateId};
-use resources::message::Instruction;
-use resources::opaque::Opaque;
+use resources::cluster::message::Instruction;
+use resources::format::parse;
 use resources::operation::Operation;
-use resources::parse;
-use resources::role::Role;
 use resources::task::{
     ExecutorInfo, ExecutorName, Launch, StatusSource, TaskInfo, TaskState, TaskStatus,
 };
-use resources::time::Timestamp;
+use resources::types::id::{ExecutorId, FrameworkId, TaskId, UpdateId};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use crate::core::tasks::TaskMemory;
 use crate::core::tasks::event::{Facts, Found, Said, TaskEvent, TaskWrite, Word};

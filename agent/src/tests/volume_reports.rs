@@ -5,8 +5,8 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
-use resources::id::Seq;
-use resources::message::{MasterMessage, Retry};
+use resources::cluster::message::{MasterMessage, Retry};
+use resources::types::id::Seq;
 
 use super::field_reports::with_volume;
 use super::rig::{Kind, Mounted, Rig, folder};

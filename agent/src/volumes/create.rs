@@ -15,8 +15,8 @@ use rustix::fs::{AtFlags, Mode};
 use rustix::io::Errno;
 use tracing::{info, warn};
 
-use resources::id::Seq;
 use resources::resource::Resource;
+use resources::types::id::Seq;
 
 use super::directory::{
     Missing, close_to_others, free_name, make_below, make_private, marker_of, open_below,

@@ -9,8 +9,8 @@ use std::process::Command;
 use rustix::fs::{XattrFlags, removexattr, setxattr};
 use test_support::skip;
 
-use resources::id::OperationId;
-use resources::message::Order;
+use resources::cluster::message::Order;
+use resources::types::id::OperationId;
 
 use super::stamp;
 use crate::checkpoint::Checkpoint;

@@ -21,7 +21,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use resources::id::{CheckpointId, Seq};
+use resources::types::id::{CheckpointId, Seq};
 
 use super::Place;
 use super::directory::{Missing, marker_of, open_parent};

@@ -3,11 +3,11 @@
 use std::fs;
 use std::sync::Arc;
 
-use resources::id::Principal;
-use resources::parse;
+use resources::format::parse;
 use resources::resource::{Disk, Labels, Persistence, Reservation, ReservationKind, VolumeMode};
 use resources::resource::{DiskSource, VolumeMount};
-use resources::role::Role;
+use resources::types::id::Principal;
+use resources::types::role::Role;
 
 use super::*;
 use crate::core::event::Attempt::Ordered;

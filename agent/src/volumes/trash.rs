@@ -10,7 +10,7 @@ use rustix::fs::{AtFlags, Dir};
 use rustix::io::Errno;
 use tracing::{error, warn};
 
-use resources::id::Seq;
+use resources::types::id::Seq;
 
 use super::directory::{
     Missing, close_to_others, exists, free_name, make_private, open_below, open_parent, open_path,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use resources::id::Principal;
+use resources::types::id::Principal;
 use thiserror::Error;
 
 use super::credentials::{Checked, Credentials, digest};

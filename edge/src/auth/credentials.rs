@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use argon2::PasswordHash;
-use resources::id::Principal;
+use resources::types::id::Principal;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq;

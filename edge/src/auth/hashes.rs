@@ -8,7 +8,7 @@ use std::sync::Arc;
 use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHash, PasswordHasher as _, PasswordVerifier as _};
 use parking_lot::Mutex;
-use resources::id::Principal;
+use resources::types::id::Principal;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::Semaphore;
 

@@ -2,11 +2,11 @@
 //! frameworks, tasks, executors, and flags (spec §9.2). Every read goes through it. Pure. Must not
 //! know in which form an answer goes out. Next: `../given.rs`.
 
-use resources::collection::Resources;
-use resources::framework::FrameworkInfo;
-use resources::id::Principal;
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::set::Resources;
+use resources::task::framework::FrameworkInfo;
+use resources::types::id::Principal;
 
 use super::action::Action;
 use super::authz::Authorizer;

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use master::state::command::{Command, CommandKind, Effect, Response, SourceAddr};
 use master::state::{Moment, State};
-use resources::collection::Resources;
-use resources::id::{AgentId, CheckpointId, ClusterId, LogIndex, OperationId, Seq};
-use resources::message::{AgentInfo, Registration};
+use resources::cluster::message::{AgentInfo, Registration};
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::{AgentId, CheckpointId, ClusterId, LogIndex, OperationId, Seq};
+use resources::types::time::Timestamp;
 
 /// A state and the position of its last entry.
 pub(crate) struct Log {

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::collection::Resources;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::set::Resources;
+use resources::types::role::Role;
 
 use super::agents::entry::{Agent, AgentIndex, Work};
 use super::agents::filters::Filters;

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::collection::Resources;
-use resources::quantity::Quantities;
 use resources::resource::Resource;
+use resources::resource::quantity::Quantities;
+use resources::set::Resources;
 
 /// The kinds of scalar seen so far.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@
 //! more of it is free, or a framework came, revived, or was refused nothing any more. What
 //! nobody took stays untouched until then.
 
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 
 use super::Allocator;
 use super::agents::entry::AgentIndex;

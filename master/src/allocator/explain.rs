@@ -1,10 +1,10 @@
 //! Why a framework is offered nothing, agent by agent: asks the checks of a run, in their order,
 //! and gives nothing away. Must not have a rule of its own. Next: `calls.rs`.
 
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId};
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use super::Allocator;
 use super::agents::entry::Agent;

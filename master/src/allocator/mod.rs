@@ -33,10 +33,10 @@ mod vec_map;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId};
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use self::agents::entry::{Agent, AgentIndex};
 use self::agents::filters::Filters;

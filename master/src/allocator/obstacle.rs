@@ -4,10 +4,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId};
-use resources::role::Role;
-use resources::value::Scalar;
+use resources::resource::value::Scalar;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::role::Role;
 
 use super::types::MinAllocatable;
 

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId, Principal};
-use resources::message::Attribute;
-use resources::persistent::PersistentMap;
-use resources::quantity::Quantities;
-use resources::role::Role;
-use resources::text::Text;
+use resources::cluster::message::Attribute;
+use resources::containers::persistent::PersistentMap;
+use resources::resource::quantity::Quantities;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId, Principal};
+use resources::types::role::Role;
+use resources::types::shared_str::Text;
 
 use super::frameworks::constraints::Constraints;
 

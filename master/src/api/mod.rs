@@ -28,7 +28,7 @@ use std::time::Instant;
 
 use axum::response::Response;
 use http::header::AUTHORIZATION;
-use resources::id::{Principal, Term};
+use resources::types::id::{Principal, Term};
 
 use crate::auth::{Realm, Viewer};
 use crate::config::Config;

@@ -145,7 +145,7 @@ pub struct Flags {
 
 /// Parses a duration of the command line.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    resources::parse::duration(text).map_err(|error| error.to_string())
+    resources::format::parse::duration(text).map_err(|error| error.to_string())
 }
 
 /// Parses a share of a whole.

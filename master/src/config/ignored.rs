@@ -1,7 +1,7 @@
 //! Mesos' flags that are parsed and have no effect. The help of each says so, and setting one logs
 //! a warning at start.
 
-use edge::given;
+use edge::flag_value;
 
 use super::flags::duration;
 
@@ -110,7 +110,7 @@ fn number(value: &str) -> Result<String, String> {
 }
 
 fn json_or_file(value: &str) -> Result<String, String> {
-    let text = given::content(value).map_err(|error| error.to_string())?;
+    let text = flag_value::content(value).map_err(|error| error.to_string())?;
     serde_json::from_str::<serde_json::Value>(&text)
         .map_err(|error| format!("expected JSON: {error}"))?;
     Ok(value.to_owned())

@@ -1,7 +1,7 @@
 //! Who the members are, by flag: the initial ones of a new cluster, or the cluster to be added
 //! to. Must not know how a member is reached. Next: `dormant.rs`.
 
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 
 use super::{Address, ConfigError, Flags, InvalidAddress, Join, Peers};
 

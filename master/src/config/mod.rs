@@ -21,9 +21,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use edge::verbosity::Verbosity;
-use resources::id::MasterId;
-use resources::role::{InvalidRole, Role};
-use resources::weight::Weight;
+use resources::cluster::weight::Weight;
+use resources::types::id::MasterId;
+use resources::types::role::{InvalidRole, Role};
 use thiserror::Error;
 
 use crate::auth::{Acls, Authenticator, Authorizer, Credentials, Required};
@@ -340,7 +340,7 @@ impl Flags {
                     path: given.clone(),
                     reason,
                 };
-                let text = std::fs::read_to_string(edge::given::path(given))
+                let text = std::fs::read_to_string(edge::flag_value::path(given))
                     .map_err(|error| file(error.to_string()))?;
                 Some(Credentials::parse(&text).map_err(|error| file(error.to_string()))?)
             }
@@ -361,7 +361,7 @@ impl Flags {
             path: given.chars().take(NAMED_CHARACTERS_MAX).collect(),
             reason,
         };
-        let text = edge::given::content(given).map_err(|error| fail(error.to_string()))?;
+        let text = edge::flag_value::content(given).map_err(|error| fail(error.to_string()))?;
         Acls::parse(&text).map(Authorizer::new).map_err(|error| fail(error.to_string()))
     }
 

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use edge::given;
-use resources::quantity::Quantities;
-use resources::role::Role;
-use resources::weight::{InvalidWeight, Weight};
+use edge::flag_value;
+use resources::cluster::weight::{InvalidWeight, Weight};
+use resources::resource::quantity::Quantities;
+use resources::types::role::Role;
 
 use super::flags::duration_text;
 use super::{ConfigError, Flags, NAMED_CHARACTERS_MAX};
@@ -48,7 +48,7 @@ impl Flags {
         let Some(given) = self.whitelist.as_deref().filter(|given| *given != "*") else {
             return Ok(None);
         };
-        let text = std::fs::read_to_string(given::path(given));
+        let text = std::fs::read_to_string(flag_value::path(given));
         let text = text.map_err(|error| ConfigError::File {
             flag: "whitelist",
             path: given.chars().take(NAMED_CHARACTERS_MAX).collect(),

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use edge::given::path;
+use edge::flag_value::path;
 use tls::{Clients, Files, Part, Tls};
 
 use super::ConfigError;

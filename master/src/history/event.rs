@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use resources::framework::FrameworkInfo;
-use resources::id::{AgentId, OperationId};
-use resources::quota::Quota;
+use resources::cluster::quota::Quota;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::task::framework::FrameworkInfo;
+use resources::types::id::{AgentId, OperationId};
+use resources::types::role::Role;
 
 use crate::state::command::{Change, Effect};
 use crate::state::operations::OperationState;

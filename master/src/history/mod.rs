@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::str::FromStr;
 
-use resources::id::LogIndex;
-use resources::time::Timestamp;
+use resources::types::id::LogIndex;
+use resources::types::time::Timestamp;
 use thiserror::Error;
 
 pub use self::event::{Event, Outcome};

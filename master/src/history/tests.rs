@@ -1,6 +1,6 @@
 //! What the history keeps, and from where on.
 
-use resources::id::AgentId;
+use resources::types::id::AgentId;
 
 use super::*;
 

@@ -26,10 +26,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::{AppliedBatch, ClusterIdError, Leadership as NodeLeadership, Node, ProposeError};
-use resources::id::{ClusterId, StreamId, Term};
-use resources::role::Role;
-use resources::time::Timestamp;
-use resources::weight::Weight;
+use resources::cluster::weight::Weight;
+use resources::types::id::{ClusterId, StreamId, Term};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior};

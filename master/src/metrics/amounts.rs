@@ -1,7 +1,7 @@
 //! Resources of the cluster: what there is, what is used, reserved and offered.
 //! Next: `roles.rs`.
 
-use resources::value::Scalar;
+use resources::resource::value::Scalar;
 
 use super::inputs::Facts;
 use super::totals::Claim;

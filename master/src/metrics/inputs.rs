@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use raft::{Compared, FailoverCounts, Timing};
-use resources::id::LogIndex;
 use resources::operation::Operation;
+use resources::types::id::LogIndex;
 
 use super::StateFacts;
 use crate::leader::Counts;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 
 use super::inputs::{Facts, OPERATIONS};
 use super::{Sample, StateFacts, count, number};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use resources::value::Scalar;
+use resources::resource::value::Scalar;
 
 use super::Sample;
 use super::inputs::Facts;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use resources::resource::value::{Scalar, Value};
 use resources::resource::{DiskSourceKind, Resource};
-use resources::role::Role;
-use resources::value::{Scalar, Value};
+use resources::types::role::Role;
 
 use super::Sample;
 use super::inputs::{Facts, TOTALS};

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use resources::collection::Resources;
-use resources::id::FrameworkId;
-use resources::quantity::Quantities;
-use resources::quota::Quota;
+use resources::cluster::quota::Quota;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::resource::quantity::Quantities;
+use resources::resource::value::{Scalar, Value};
+use resources::set::Resources;
 use resources::task::TaskState;
-use resources::time::Timestamp;
-use resources::value::{Scalar, Value};
+use resources::types::id::FrameworkId;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use super::inputs::{TOTALS, kind};
 use super::roles::{Hold, Holdings};

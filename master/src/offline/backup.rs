@@ -7,8 +7,8 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use raft::{Archive, BadArchive, Restoration, StartError};
-use resources::id::{AgentId, ClusterId, Incarnation, LogIndex, MasterId, Seq, Term};
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, ClusterId, Incarnation, LogIndex, MasterId, Seq, Term};
+use resources::types::time::Timestamp;
 use serde::Serialize;
 use thiserror::Error;
 

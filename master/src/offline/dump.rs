@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 
 use raft::{Content, LogEntry, Offline, ReplayError, Role, Stretch};
-use resources::id::{LogIndex, MasterId};
+use resources::types::id::{LogIndex, MasterId};
 use serde::Serialize;
 use serde_json::{Value, json};
 

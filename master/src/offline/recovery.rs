@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use raft::{Content, Facts, LogEntry, Offline, ReplayError, Role, StartError, Unappliable};
-use resources::id::{AgentId, ClusterId, Incarnation, LogIndex, MasterId, Seq, Term};
+use resources::types::id::{AgentId, ClusterId, Incarnation, LogIndex, MasterId, Seq, Term};
 use serde::Serialize;
 use serde_json::Value;
 use thiserror::Error;

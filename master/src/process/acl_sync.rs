@@ -1,7 +1,7 @@
 //! The access control lists that this master's edges judge by follow those that the cluster holds:
 //! on every master, also after a restart. Must not know who may set them. Next: `joining.rs`.
 
-use resources::text::Text;
+use resources::types::shared_str::Text;
 
 use crate::auth::{Acls, Authorizer};
 use crate::leader::Handle;

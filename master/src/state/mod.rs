@@ -34,17 +34,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::sync::Arc;
 
-use resources::id::{
+use resources::cluster::quota::Quota;
+use resources::cluster::weight::Weight;
+use resources::containers::persistent::PersistentMap;
+use resources::containers::trie::Trie;
+use resources::types::id::{
     AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, LogIndex, MasterId, OperationId,
     Term,
 };
-use resources::persistent::PersistentMap;
-use resources::quota::Quota;
-use resources::role::Role;
-use resources::text::Text;
-use resources::time::Timestamp;
-use resources::trie::Trie;
-use resources::weight::Weight;
+use resources::types::role::Role;
+use resources::types::shared_str::Text;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use self::agents::activation::{Activation, Drain};

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use resources::id::{
+use resources::cluster::message::{Instruction, Order};
+use resources::containers::persistent::PersistentMap;
+use resources::types::id::{
     AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, MasterId, OperationId, Seq, TaskId,
 };
-use resources::message::{Instruction, Order};
-use resources::persistent::PersistentMap;
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 
 use super::agents::Agent;
 use super::agents::gone::Gone;

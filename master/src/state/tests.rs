@@ -6,13 +6,13 @@ mod rig;
 
 use std::collections::BTreeMap;
 
-use resources::id::Principal;
+use resources::format::parse::resources_text;
 use resources::operation::Operation;
-use resources::parse::resources_text;
 use resources::resource::{
     Disk, Labels, Persistence, Reservation, ReservationKind, Resource, VolumeMode, VolumeMount,
 };
-use resources::role::Role;
+use resources::types::id::Principal;
+use resources::types::role::Role;
 
 use self::rig::Log;
 pub(crate) use self::rig::agent_id;
@@ -243,7 +243,7 @@ fn records_stay_in_their_classes_of_sizes() {
         ("resource", size_of::<Resource>() + word, 80),
         ("stack", size_of::<Reservation>() + word, 80),
         ("volume", size_of::<Disk>() + 2 * word, 96),
-        ("place in a set", size_of::<resources::collection::Resources>(), 32),
+        ("place in a set", size_of::<resources::set::Resources>(), 32),
         ("task", size_of::<super::Task>() + 2 * word, 112),
         ("agent", size_of::<super::Agent>() + 2 * word, 512),
     ];

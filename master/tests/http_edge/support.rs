@@ -10,9 +10,9 @@ use clap::Parser;
 use master::config::{Config, Flags};
 use proto::convert::agent::master_from_wire;
 use proto::holdfast::agent::agent_service_client::AgentServiceClient;
-use resources::id::{AgentId, CheckpointId, Seq};
-use resources::message::{AgentInfo, AgentMessage, MasterMessage, Registration};
-use resources::role::Role;
+use resources::cluster::message::{AgentInfo, AgentMessage, MasterMessage, Registration};
+use resources::types::id::{AgentId, CheckpointId, Seq};
+use resources::types::role::Role;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::sync::{mpsc, watch};
@@ -185,7 +185,7 @@ impl Agent {
         name: &str,
         resources: &str,
     ) -> Result<Self, tonic::Status> {
-        let declared = resources::parse::resources_text(resources, &Role::star()).unwrap();
+        let declared = resources::format::parse::resources_text(resources, &Role::star()).unwrap();
         let registration = Registration {
             checkpoint_id: CheckpointId::parse(format!("checkpoint-{name}")).unwrap(),
             boot_counter: 1,
@@ -197,7 +197,7 @@ impl Agent {
                 host: "127.0.0.1".to_owned(),
                 port: 5061,
                 version: "1.11.0".to_owned(),
-                attributes: resources::parse::attributes("rack:r1;level:3").unwrap(),
+                attributes: resources::format::parse::attributes("rack:r1;level:3").unwrap(),
                 resources: declared.iter().cloned().collect(),
             },
             applied_seq: Seq(0),

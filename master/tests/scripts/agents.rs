@@ -12,8 +12,8 @@
 
 use std::time::Duration;
 
-use resources::id::{AgentId, Principal};
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, Principal};
+use resources::types::time::Timestamp;
 
 use master::state::Away;
 use master::state::command::CommandKind;

@@ -26,13 +26,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId};
-use resources::message::{Attribute, AttributeValue};
-use resources::quantity::{Limits, Quantities};
+use resources::cluster::message::{Attribute, AttributeValue};
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::resource::quantity::{Limits, Quantities};
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use master::allocator::agents::Given;
 use master::allocator::frameworks::constraints::{
@@ -44,7 +44,7 @@ use master::allocator::types::{
     Standing,
 };
 use master::allocator::{Allocator, Settings};
-use resources::quota::Quota;
+use resources::cluster::quota::Quota;
 
 use super::notation;
 

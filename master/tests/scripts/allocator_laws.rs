@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId};
-use resources::quota::Quota;
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::cluster::quota::Quota;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use master::allocator::agents::Given;
 use master::allocator::types::{AgentResources, Capabilities, FrameworkView, Standing};
@@ -172,9 +172,12 @@ impl World {
             Step::Quota(top, size) => {
                 let text = format!("cpus:{size}");
                 let quota = Quota {
-                    guarantees: resources::quantity::Quantities::parse(&text).unwrap(),
-                    limits: resources::quantity::Limits::parse(&format!("cpus:{}", size + 1))
-                        .unwrap(),
+                    guarantees: resources::resource::quantity::Quantities::parse(&text).unwrap(),
+                    limits: resources::resource::quantity::Limits::parse(&format!(
+                        "cpus:{}",
+                        size + 1
+                    ))
+                    .unwrap(),
                 };
                 self.allocator.set_quota(&role(top), &quota);
             }

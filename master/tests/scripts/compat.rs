@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use master::state::codec;
 use master::state::command::{Command, SourceAddr};
 use master::state::{Moment, State};
-use resources::id::LogIndex;
-use resources::time::Timestamp;
+use resources::types::id::LogIndex;
+use resources::types::time::Timestamp;
 
 /// One command of each kind, as the state scripts write them.
 const COMMANDS: [&str; 10] = [

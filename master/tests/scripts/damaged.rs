@@ -8,8 +8,8 @@ use master::state::codec;
 use master::state::command::Command;
 use master::state::{Moment, State};
 use proptest::prelude::*;
-use resources::id::LogIndex;
-use resources::time::Timestamp;
+use resources::types::id::LogIndex;
+use resources::types::time::Timestamp;
 
 use crate::damage::{bounded, config, damaged};
 

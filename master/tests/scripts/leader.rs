@@ -30,10 +30,10 @@ mod asks;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use resources::id::{AgentId, ClusterId, LogIndex, MasterId, OperationId, Seq, Term};
-use resources::message::{AgentMessage, ExecutorExit};
+use resources::cluster::message::{AgentMessage, ExecutorExit};
 use resources::task::{ExecutorName, StatusUpdate};
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, ClusterId, LogIndex, MasterId, OperationId, Seq, Term};
+use resources::types::time::Timestamp;
 
 use master::allocator;
 use master::leader::core::{Core, Forgetting, Pings, Rate, Removal, Settings, Share};

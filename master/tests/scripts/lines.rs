@@ -27,17 +27,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::id::{
+use resources::cluster::machine::{MachineId, Unavailability, Window};
+use resources::cluster::message::{AgentInfo, Fence, Outcome, Registration, Settled};
+use resources::cluster::quota::{Quota, QuotaConfig};
+use resources::operation::Operation;
+use resources::resource::quantity::{Limits, Quantities};
+use resources::set::Resources;
+use resources::types::id::{
     AgentId, CheckpointId, ClusterId, Incarnation, MasterId, OperationId, Principal, Seq, Term,
 };
-use resources::machine::{MachineId, Unavailability, Window};
-use resources::message::{AgentInfo, Fence, Outcome, Registration, Settled};
-use resources::operation::Operation;
-use resources::quantity::{Limits, Quantities};
-use resources::quota::{Quota, QuotaConfig};
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use master::state::agents::reconcile::{Choice, Held};
 use master::state::cluster::maintenance::MaintenanceUpdate;

@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use proptest_state_machine::{StateMachineTest, prop_state_machine};
 
-use resources::collection::Resources;
-use resources::id::{AgentId, LogIndex, OperationId, Seq, TaskId};
-use resources::message::{Outcome, Settled};
+use resources::cluster::message::{Outcome, Settled};
+use resources::set::Resources;
 use resources::task::{TaskReport, TaskState};
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, LogIndex, OperationId, Seq, TaskId};
+use resources::types::time::Timestamp;
 
 use master::state::command::{Command, CommandKind};
 use master::state::{Agent, Moment, Rejection, Response, State, codec};

@@ -6,8 +6,8 @@
 //! servers                    the changes on record
 //! ```
 
-use resources::id::MasterId;
-use resources::members::{MemberChange, MembershipError};
+use resources::cluster::members::{MemberChange, MembershipError};
+use resources::types::id::MasterId;
 
 use master::state::cluster::members::ChangeId;
 use master::state::{CommandKind, State};

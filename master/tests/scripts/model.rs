@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, CheckpointId, ClusterId, LogIndex, OperationId, Seq};
-use resources::message::{AgentInfo, Outcome, Registration, Settled};
+use resources::cluster::message::{AgentInfo, Outcome, Registration, Settled};
 use resources::operation::Operation;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::{AgentId, CheckpointId, ClusterId, LogIndex, OperationId, Seq};
+use resources::types::time::Timestamp;
 
 use master::state::command::{Command, CommandKind, SourceAddr};
 use master::state::{AgentStatus, Moment, Response, State, codec};

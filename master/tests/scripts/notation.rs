@@ -3,13 +3,13 @@
 //! `disk:64@ads#v1` (a volume, `#v1&` a shared one, `#v1:path` at another path),
 //! `disk:64%mount:/m1` (a source). Several are separated by `;`.
 
-use resources::id::{Principal, VolumeId};
+use resources::resource::value::{Range, Ranges, Scalar, Value};
 use resources::resource::{
     Disk, DiskSource, DiskSourceKind, Label, Labels, Persistence, Reservation, ReservationKind,
     Resource, VolumeMode, VolumeMount,
 };
-use resources::role::Role;
-use resources::value::{Range, Ranges, Scalar, Value};
+use resources::types::id::{Principal, VolumeId};
+use resources::types::role::Role;
 
 pub(crate) fn list(text: &str) -> Vec<Resource> {
     text.split(';').filter(|part| !part.is_empty()).map(resource).collect()

@@ -1,13 +1,13 @@
 //! Field reports that no golden script shows well: amounts near the limits of their type, and the
 //! help that every kind of refusal gives. The others are the scripts `r01_…` to `v15_…`.
 
-use resources::id::{
+use resources::cluster::machine::MachineId;
+use resources::operation::Operation;
+use resources::resource::value::{Scalar, Value};
+use resources::types::id::{
     AgentId, ClusterId, FrameworkId, LogIndex, OperationId, Seq, TaskId, VolumeId,
 };
-use resources::machine::MachineId;
-use resources::operation::Operation;
-use resources::role::Role;
-use resources::value::{Scalar, Value};
+use resources::types::role::Role;
 
 use master::state::command::rejection::{FrameworkRefusal, MaintenanceRefusal, QuotaRefusal};
 use master::state::command::{CommandKind, IdempotencyKey, limits};

@@ -20,16 +20,18 @@
 
 use std::time::Duration;
 
-use resources::framework::FrameworkInfo;
-use resources::id::{AgentId, ExecutorId, FrameworkId, OperationId, Principal, TaskId, UpdateId};
-use resources::message::ExecutorExit;
-use resources::opaque::Opaque;
-use resources::role::Role;
+use resources::cluster::message::ExecutorExit;
+use resources::task::framework::FrameworkInfo;
 use resources::task::{
     ExecutorInfo, ExecutorName, StatusReason, StatusSource, StatusUpdate, TaskInfo, TaskReport,
     TaskState, TaskStatus,
 };
-use resources::time::Timestamp;
+use resources::types::id::{
+    AgentId, ExecutorId, FrameworkId, OperationId, Principal, TaskId, UpdateId,
+};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use master::state::command::accept::{Accept, LaunchedTask, Step, TaskRefusal};
 use master::state::command::{Absence, CommandKind, Subscription};

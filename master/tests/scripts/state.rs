@@ -21,14 +21,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::conversion::fold;
-use resources::id::{AgentId, FrameworkId, LogIndex, Seq};
 use resources::operation::Operation;
-use resources::quantity::Quantities;
+use resources::operation::conversion::fold;
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::resource::quantity::Quantities;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId, LogIndex, Seq};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use master::state::agents::reconcile::{Comparison, compare, surplus};
 use master::state::command::{Command, CommandKind};

@@ -6,10 +6,10 @@
 //! terms AGENT                makers, leases and claims, and whether something is due
 //! ```
 
-use resources::id::{AgentId, OperationId};
 use resources::resource::Label;
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, OperationId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use master::state::reservations::ownership::purges::{PurgeId, Scope};
 use master::state::{Agent, CommandKind};

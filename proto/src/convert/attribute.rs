@@ -2,9 +2,9 @@
 
 use thiserror::Error;
 
-use resources::brief;
-use resources::message::{Attribute, AttributeValue};
-use resources::value::{Range, Ranges, Scalar};
+use resources::cluster::message::{Attribute, AttributeValue};
+use resources::resource::value::{Range, Ranges, Scalar};
+use resources::types::truncate;
 
 use crate::convert::InvalidWire;
 use crate::mesos::v1;
@@ -29,7 +29,7 @@ pub enum InvalidAttribute {
         name: String,
     },
     /// NaN, an infinity, or beyond [`Scalar::MAX`].
-    #[error("value of attribute '{name}' is {}, which is no amount", brief::number(*value))]
+    #[error("value of attribute '{name}' is {}, which is no amount", truncate::number(*value))]
     Amount {
         /// Whose.
         name: String,

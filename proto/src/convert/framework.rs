@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
-use resources::capability::FrameworkCapability;
-use resources::framework::FrameworkInfo;
-use resources::framework_rules::{self, InvalidFramework};
-use resources::id::{FrameworkId, Principal};
+use resources::cluster::capability::FrameworkCapability;
+use resources::task::framework::FrameworkInfo;
+use resources::task::framework_rules;
+use resources::task::framework_rules::InvalidFramework;
+use resources::types::id::{FrameworkId, Principal};
 
 use crate::mesos::v1;
 use crate::mesos::v1::framework_info::capability;

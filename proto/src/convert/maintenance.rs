@@ -1,6 +1,6 @@
 //! Maintenance schedules and machines (spec §1.9.4). Next: `convert/agent.rs`.
 
-use resources::machine::{InvalidSchedule, MachineId, Unavailability, Window};
+use resources::cluster::machine::{InvalidSchedule, MachineId, Unavailability, Window};
 
 use crate::mesos::v1;
 use crate::mesos::v1::maintenance;

@@ -1,13 +1,13 @@
 //! Offers and resources as one framework is spoken to: by its capabilities (spec §4.3, §1.4).
 //! Next: `convert/scheduler.rs`.
 
-use resources::capability::FrameworkCapability;
-use resources::form::Format;
-use resources::framework::FrameworkInfo;
-use resources::id::{AgentId, ExecutorId, FrameworkId, OfferId};
-use resources::message::AgentInfo;
+use resources::cluster::capability::FrameworkCapability;
+use resources::cluster::message::AgentInfo;
+use resources::format::wire::Format;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::task::framework::FrameworkInfo;
+use resources::types::id::{AgentId, ExecutorId, FrameworkId, OfferId};
+use resources::types::role::Role;
 
 use crate::convert::attribute;
 use crate::convert::resource::try_to_wire;
@@ -126,8 +126,8 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::time::Duration;
 
-    use resources::opaque::Opaque;
-    use resources::parse;
+    use resources::format::parse;
+    use resources::types::raw_message::Opaque;
 
     use super::*;
 
@@ -160,7 +160,8 @@ mod tests {
     fn offer(capabilities: &[FrameworkCapability]) -> v1::Offer {
         let refined = r#"[{"name":"mem","type":"SCALAR","scalar":{"value":5},"reservations":[
             {"type":"STATIC","role":"a"},{"type":"DYNAMIC","role":"a/b"}]}]"#;
-        let forms: Vec<resources::form::ResourceForm> = serde_json::from_str(refined).unwrap();
+        let forms: Vec<resources::format::wire::ResourceForm> =
+            serde_json::from_str(refined).unwrap();
         let refined = Resource::try_from(forms[0].clone()).unwrap();
         let set = parse::resources_text("cpus:2;disk(a):10", &Role::star()).unwrap();
         let parts = Parts {

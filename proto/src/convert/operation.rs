@@ -1,11 +1,11 @@
 //! Operations ⇄ `Offer.Operation`, and the operator's calls of the master as operations.
 //! Next: `convert/agent.rs`.
 
-use resources::form::Format;
-use resources::id::{AgentId, OperationId};
+use resources::format::wire::Format;
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::value::Scalar;
+use resources::resource::value::Scalar;
+use resources::types::id::{AgentId, OperationId};
 
 use crate::convert::InvalidWire;
 use crate::convert::resource::{from_wire as resource_from_wire, list_from_wire, list_to_wire};

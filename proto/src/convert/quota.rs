@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use resources::quantity::{Limits, Quantities};
-use resources::quota::{Quota, QuotaConfig};
+use resources::cluster::quota::{Quota, QuotaConfig};
+use resources::cluster::weight::Weight;
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::value::Scalar;
-use resources::weight::Weight;
+use resources::resource::quantity::{Limits, Quantities};
+use resources::resource::value::Scalar;
+use resources::types::role::Role;
 
 use super::InvalidWire;
 use super::resource::from_wire as resource_from_wire;

@@ -1,13 +1,13 @@
 //! `Resource` ⇄ `ResourceForm` ⇄ the domain's resource, in the three formats of reservations
 //! (spec §1.4). Next: `convert/operation.rs`.
 
-use resources::form::{
+use resources::format::wire::{
     AllocationForm, DiskForm, Format, IdForm, LabelForm, LabelsForm, PersistenceForm, Presence,
     RangeForm, RangesForm, Refined, ReservationForm, ResourceForm, RootForm, ScalarForm, SetForm,
     SourceForm, VolumeForm,
 };
+use resources::operation::validate::InvalidResource;
 use resources::resource::Resource;
-use resources::validate::InvalidResource;
 
 use crate::convert::InvalidWire;
 use crate::mesos::v1;

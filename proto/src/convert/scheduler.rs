@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use resources::id::{AgentId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId};
-use resources::role::Role;
+use resources::types::id::{AgentId, ExecutorId, FrameworkId, OfferId, OperationId, TaskId};
+use resources::types::role::Role;
 
 use crate::convert::InvalidWire;
 use crate::mesos::v1;

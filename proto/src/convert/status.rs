@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use prost::Message as _;
-use resources::id::{AgentId, ExecutorId, InvalidId, TaskId, UpdateId};
-use resources::opaque::Opaque;
 use resources::task::{StatusReason, StatusSource, TaskState, TaskStatus};
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, ExecutorId, InvalidId, TaskId, UpdateId};
+use resources::types::raw_message::Opaque;
+use resources::types::time::Timestamp;
 
 use crate::convert::InvalidWire;
 use crate::mesos::v1;

@@ -4,8 +4,8 @@
 use proto::convert::{attribute, operation, resource};
 use proto::json::{decode, encode};
 use proto::mesos::v1::{self, master, offer};
-use resources::form::Format;
-use resources::id::OperationId;
+use resources::format::wire::Format;
+use resources::types::id::OperationId;
 
 use crate::samples::{operations, refined, samples};
 

@@ -9,7 +9,7 @@ use proto::convert::agent::{master_from_wire, master_to_wire};
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
 use proto::holdfast::operator::{ExecuteRequest, ExecuteResponse};
 use proto::recordio::Decoder;
-use resources::message::AgentMessage;
+use resources::cluster::message::AgentMessage;
 
 use crate::damage::{bounded, config, damaged};
 

@@ -11,7 +11,7 @@ mod golden;
 mod laws;
 mod operator;
 mod recorded;
+mod render;
 mod samples;
 mod session;
-mod shown;
 mod tasks;

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use resources::id::{
-    AgentId, CheckpointId, ClusterId, Incarnation, OperationId, Principal, Seq, Term, VolumeId,
-};
-use resources::message::{
+use resources::cluster::message::{
     AgentInfo, Attribute, AttributeValue, Fence, Outcome, Registration, Settled,
 };
 use resources::operation::Operation;
+use resources::resource::stack::Stack;
+use resources::resource::value::{ItemSet, Range, Ranges, Scalar, Value};
 use resources::resource::{
     Disk, DiskSource, DiskSourceKind, Label, Labels, Persistence, Reservation, ReservationKind,
     Resource, VolumeMode, VolumeMount,
 };
-use resources::role::Role;
-use resources::stack::Stack;
-use resources::value::{ItemSet, Range, Ranges, Scalar, Value};
+use resources::types::id::{
+    AgentId, CheckpointId, ClusterId, Incarnation, OperationId, Principal, Seq, Term, VolumeId,
+};
+use resources::types::role::Role;
 
 fn plain(name: &str, value: Value) -> Resource {
     Resource {

@@ -10,8 +10,8 @@ use proto::convert::InvalidWire;
 use proto::convert::agent::{master_from_wire, master_to_wire};
 use proto::holdfast::agent as wire;
 use proto::holdfast::agent::master_envelope::Message as FromMaster;
-use resources::id::{AgentId, OperationId, Seq};
-use resources::message::{AgentMessage, MasterMessage, Order, Registration, Retry};
+use resources::cluster::message::{AgentMessage, MasterMessage, Order, Registration, Retry};
+use resources::types::id::{AgentId, OperationId, Seq};
 
 use crate::samples::{fence, operations, registration, samples};
 

@@ -7,18 +7,18 @@ use prost::Message as _;
 use proto::convert::InvalidWire;
 use proto::convert::agent::{master_from_wire, master_to_wire};
 use proto::holdfast::agent as wire;
-use resources::id::{AgentId, ExecutorId, FrameworkId, OperationId, Seq, TaskId, UpdateId};
-use resources::message::{
+use resources::cluster::message::{
     AgentMessage, ExecutorExit, Instruction, MasterMessage, Order, Registration,
 };
-use resources::opaque::Opaque;
 use resources::operation::Operation;
-use resources::role::Role;
 use resources::task::{
     ExecutorInfo, ExecutorName, Launch, StatusReason, StatusSource, StatusUpdate, TaskInfo,
     TaskReport, TaskState, TaskStatus,
 };
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, ExecutorId, FrameworkId, OperationId, Seq, TaskId, UpdateId};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use crate::samples::{fence, registration, samples};
 

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use serde::Serialize;
 
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 
 use crate::adapter::codec::pack;
 use crate::error::ProposeError;

@@ -10,7 +10,7 @@ use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
 use openraft::vote::RaftLeaderId;
-use resources::id::{LogIndex, MasterId};
+use resources::types::id::{LogIndex, MasterId};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::adapter::types::{Raft, Types};

@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 use tokio::sync::watch;
 
 use crate::adapter::env::{Disk, Environment, OpenError};

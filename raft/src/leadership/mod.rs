@@ -15,7 +15,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use openraft::vote::RaftLeaderId;
 use parking_lot::Mutex;
-use resources::id::{MasterId, Term};
+use resources::types::id::{MasterId, Term};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

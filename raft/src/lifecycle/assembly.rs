@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use resources::id::Term;
+use resources::types::id::Term;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use openraft::errors::{InitializeError, RaftError};
 use proto::holdfast::raft as wire;
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 
 use crate::adapter::env::Environment;
 use crate::adapter::types::{Peer, Raft};

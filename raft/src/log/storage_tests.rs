@@ -9,8 +9,8 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
 use openraft::{EntryPayload, RaftLogReader};
 use proto::holdfast::raft as wire;
-use resources::id::LogIndex;
-use resources::time::Timestamp;
+use resources::types::id::LogIndex;
+use resources::types::time::Timestamp;
 use tempfile::TempDir;
 
 use crate::adapter::codec;

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use proto::holdfast::raft as wire;
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -22,8 +22,8 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::Precondition;
 use proto::holdfast::raft as wire;
-use resources::id::{LogIndex, MasterId};
-pub use resources::members::{MemberChange, MembershipError};
+pub use resources::cluster::members::{MemberChange, MembershipError};
+use resources::types::id::{LogIndex, MasterId};
 use tokio::time::Instant;
 
 use self::peers::Stores;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 use tokio::sync::watch;
 
 use crate::adapter::codec;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
-use resources::id::{LogIndex, MasterId};
+use resources::types::id::{LogIndex, MasterId};
 use tokio::time::Instant;
 
 use super::change::no_successor;

@@ -12,7 +12,7 @@ use openraft::storage::Snapshot;
 use openraft::vote::RaftLeaderId;
 use proto::holdfast::raft as wire;
 use proto::holdfast::raft::raft_service_server::{RaftService, RaftServiceServer};
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};

@@ -16,7 +16,7 @@ use openraft::storage::RaftLogStorage;
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, RaftLogReader};
 use proto::holdfast::raft as wire;
-use resources::id::{LogIndex, MasterId, Term};
+use resources::types::id::{LogIndex, MasterId, Term};
 use thiserror::Error;
 
 use crate::adapter::codec;

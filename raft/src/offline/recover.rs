@@ -11,7 +11,7 @@ use std::path::Path;
 use openraft::storage::RaftLogStorage;
 use proto::holdfast::raft as wire;
 use redb::Durability;
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 
 use crate::adapter::env::{Disk, Environment, OpenError};
 use crate::adapter::runtime;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use openraft::storage::RaftLogStorage;
 use proto::holdfast::raft as wire;
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 use sha2::{Digest as _, Sha256};
 
 use crate::adapter::env::Environment;

@@ -8,7 +8,7 @@ use prost::Message as _;
 use proto::holdfast::raft as wire;
 use redb::backends::InMemoryBackend;
 use redb::{Builder, Database, Durability, ReadableDatabase, StorageBackend as _};
-use resources::id::{LogIndex, Term};
+use resources::types::id::{LogIndex, Term};
 use serde::de::DeserializeOwned;
 
 use super::{Content, LogEntry};

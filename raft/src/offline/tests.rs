@@ -6,7 +6,7 @@ use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 use tempfile::TempDir;
 
 use super::{Content, Offline, ReplayError, salvage};

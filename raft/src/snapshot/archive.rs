@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message;
 use proto::holdfast::raft as wire;
-use resources::id::{LogIndex, MasterId, Term};
+use resources::types::id::{LogIndex, MasterId, Term};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 

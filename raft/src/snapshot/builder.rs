@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 
 use crate::adapter::types::Raft;
 use crate::apply::state_machine::StateMachine;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use raft::{Archive, BadArchive, Limits, Restoration, StartError};
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 
 use crate::harness::Cluster;
 use crate::support::register::{Register, put};

@@ -1,7 +1,7 @@
 //! Three nodes on loopback, with real sockets, threads and files.
 
 use raft::{ClusterIdError, Leadership, Limits, ProposeError};
-use resources::id::{LogIndex, MasterId, Term};
+use resources::types::id::{LogIndex, MasterId, Term};
 
 use crate::harness::{Cluster, eventually};
 use crate::support::register::{Replaced, padded, put};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft::{Limits, ProposeError};
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 
 use crate::harness::{Cluster, eventually};
 use crate::support::register::put;

@@ -10,8 +10,8 @@ use raft::{
     Batch, Chunk, CorruptSnapshot, Environment, FailoverCounts, Leadership, Limits, Machine, Node,
     NodeConfig,
 };
-use resources::id::{LogIndex, MasterId, Term};
-use resources::time::Timestamp;
+use resources::types::id::{LogIndex, MasterId, Term};
+use resources::types::time::Timestamp;
 
 use crate::harness::{Cluster, eventually};
 use crate::support::Recorder;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raft::adapter::env::{InTasks, OsNetwork};
 use raft::{Environment, Leadership, Limits, Node, NodeConfig, StartError};
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 
 use crate::support::Recorder;
 use crate::support::disk::SimDisk;

@@ -9,8 +9,8 @@ use raft::{
     Batch, Chunk, CorruptSnapshot, Environment, Leadership, Limits, Machine, MembershipError, Node,
     Role,
 };
-use resources::id::{LogIndex, MasterId};
-use resources::time::Timestamp;
+use resources::types::id::{LogIndex, MasterId};
+use resources::types::time::Timestamp;
 
 use crate::harness::{Cluster, config, eventually, free_address, within_patience};
 use crate::membership::{add, leader, other_than, promoted, roles, voters, write};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use raft::adapter::env::{OsDisk, OsNetwork};
 use raft::{Environment, FailoverCounts, Leadership, Limits, Node, NodeConfig, StartError, Status};
-use resources::id::{MasterId, Term};
+use resources::types::id::{MasterId, Term};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 

@@ -8,8 +8,8 @@ use raft::{
     Batch, Chunk, CorruptSnapshot, Environment, Leadership, Limits, Machine, Node, NodeConfig,
     ProposeError, StartError,
 };
-use resources::id::{LogIndex, MasterId};
-use resources::time::Timestamp;
+use resources::types::id::{LogIndex, MasterId};
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::{Limits, MembershipError, Node, Role};
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 
 use crate::harness::{Cluster, eventually};
 use crate::support::register::{Register, put};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use raft::{Content, Limits, MembershipError, Offline, StartError};
-use resources::id::{LogIndex, MasterId};
+use resources::types::id::{LogIndex, MasterId};
 
 use crate::harness::{Cluster, eventually};
 use crate::support::register::{Register, put};

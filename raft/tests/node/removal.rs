@@ -2,7 +2,7 @@
 //! second cluster on a wiped disk.
 
 use raft::{Limits, MemberChange, MembershipError, StartError};
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 
 use crate::harness::{Cluster, eventually};
 use crate::membership::{add, leader, other_than, promoted};

@@ -1,7 +1,7 @@
 //! Disks that do not answer, for as long as the test says. Nothing fails, it only takes for ever.
 
 use raft::{Leadership, Limits, Node};
-use resources::id::Term;
+use resources::types::id::Term;
 
 use crate::harness::{Cluster, eventually};
 use crate::support::register::{Register, put};

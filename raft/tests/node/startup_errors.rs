@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use raft::{Limits, Node, NodeConfig, StartError};
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 use tempfile::TempDir;
 
 use crate::harness::{config, free_address};

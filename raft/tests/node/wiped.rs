@@ -3,7 +3,7 @@
 
 use raft::{Leadership, Limits, Node, StartError, Wiped};
 use redb::TableDefinition;
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 
 use crate::harness::{Cluster, eventually};
 use crate::support::register::{Register, put};

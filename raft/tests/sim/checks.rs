@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use raft::{Leadership, Node};
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 use tokio::runtime::Handle;
 
 use crate::support::register::Register;

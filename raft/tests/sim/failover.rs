@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft::NodeConfig;
-use resources::id::Term;
+use resources::types::id::Term;
 
 use crate::fault_profile::Storm;
 use crate::world::World;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use resources::id::Term;
+use resources::types::id::Term;
 
 use crate::world::{SIZE, World};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft::adapter::env::InTasks;
 use raft::{Environment, Limits, Node, NodeConfig, StartError};
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 use tokio::runtime::Handle;
 
 use crate::checks::{Nodes, Running};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 
 use crate::world::{SIZE, World};
 

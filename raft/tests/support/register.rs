@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use raft::{Batch, Chunk, CorruptSnapshot, Machine};
-use resources::id::LogIndex;
-use resources::time::Timestamp;
+use resources::types::id::LogIndex;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// Keys and values, and where each key was written.

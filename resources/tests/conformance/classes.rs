@@ -1,15 +1,15 @@
 //! Which error of the crate is which error class of the case set.
 
-use resources::capability::AgentCapability;
-use resources::conflict::VolumeConflict;
-use resources::conversion::{Incompatible, Unconvertible};
-use resources::framework_rules::InvalidFramework;
-use resources::parse::{InvalidAttributes, InvalidResources, InvalidValue};
-use resources::quantity::InvalidQuantities;
+use resources::cluster::capability::AgentCapability;
+use resources::format::parse::{InvalidAttributes, InvalidResources, InvalidValue};
+use resources::operation::conflict::VolumeConflict;
+use resources::operation::conversion::{Incompatible, Unconvertible};
+use resources::operation::validate::{InvalidOperation, InvalidResource};
 use resources::resource::Resource;
-use resources::role::InvalidRole;
-use resources::task_rules::InvalidUse;
-use resources::validate::{InvalidOperation, InvalidResource};
+use resources::resource::quantity::InvalidQuantities;
+use resources::task::framework_rules::InvalidFramework;
+use resources::task::rules::InvalidUse;
+use resources::types::role::InvalidRole;
 
 /// An error with a class.
 pub(crate) trait Classed {
@@ -142,7 +142,7 @@ impl Classed for Incompatible {
 }
 
 /// Where a case only asks whether.
-impl Classed for resources::compatibility::Incompatibility {
+impl Classed for resources::cluster::compatibility::Incompatibility {
     fn class(&self) -> &'static str {
         "INCOMPATIBLE"
     }

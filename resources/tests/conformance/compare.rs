@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use resources::collection::Resources;
-use resources::form::ResourceForm;
+use resources::format::wire::ResourceForm;
 use resources::resource::Resource;
-use resources::value::Scalar;
+use resources::resource::value::Scalar;
+use resources::set::Resources;
 use serde_json::Value;
 
 pub(crate) type Outcome = Result<(), String>;

@@ -1,12 +1,13 @@
 //! How a case's JSON becomes values of the crate, and answers become JSON again.
 
-use resources::form::{ReservationForm, ResourceForm};
-use resources::message::{Attribute, AttributeValue};
+use resources::cluster::message::{Attribute, AttributeValue};
+use resources::format::parse;
+use resources::format::parse::ParsedValue;
+use resources::format::wire::{ReservationForm, ResourceForm};
 use resources::operation::Operation;
-use resources::parse::{self, ParsedValue};
+use resources::resource::value::{ItemSet, Scalar};
 use resources::resource::{Reservation, Resource};
-use resources::role::Role;
-use resources::value::{ItemSet, Scalar};
+use resources::types::role::Role;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

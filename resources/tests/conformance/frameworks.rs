@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::collection::Resources;
-use resources::form::ResourceForm;
-use resources::framework_rules::{self, InvalidFramework};
+use resources::format::wire::ResourceForm;
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::task_rules;
+use resources::set::Resources;
+use resources::task::framework_rules::InvalidFramework;
+use resources::task::{framework_rules, rules};
+use resources::types::role::Role;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -91,11 +91,11 @@ fn task_error(case: &TaskCase) -> Option<&'static str> {
     let role = &case.allocation_role;
     let judged = || {
         let own = allocated(&case.task_resources, role)?;
-        task_rules::task(&own, role).map_err(|error| error.class())?;
+        rules::task(&own, role).map_err(|error| error.class())?;
         let executor = allocated(case.executor_resources.as_deref().unwrap_or_default(), role)?;
-        task_rules::executor(&executor, role).map_err(|error| error.class())?;
+        rules::executor(&executor, role).map_err(|error| error.class())?;
         let all = own.iter().chain(&executor);
-        task_rules::together(all.clone()).map_err(|error| error.class())?;
+        rules::together(all.clone()).map_err(|error| error.class())?;
         let offer: Resources = allocated(&case.offer, role)?.into_iter().collect();
         let needed: Resources = all.cloned().collect();
         if offer.contains(&needed) { Ok(()) } else { Err("INSUFFICIENT_RESOURCES") }

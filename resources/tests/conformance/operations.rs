@@ -1,15 +1,15 @@
 //! Which operation of a case calls what of the crate.
 
-use resources::collection::Resources;
-use resources::compatibility;
-use resources::conversion::apply_checkpointed;
-use resources::form::{Format, ResourceForm};
-use resources::parse;
-use resources::quantity::{Limits, Quantities};
+use resources::cluster::compatibility;
+use resources::format::parse;
+use resources::format::wire::{Format, ResourceForm};
+use resources::operation::conversion::apply_checkpointed;
+use resources::resource::quantity::{Limits, Quantities};
+use resources::resource::value::Scalar;
+use resources::resource::volume_path::volume_path;
 use resources::resource::{Resource, reservation_ancestor};
-use resources::role::Role;
-use resources::value::Scalar;
-use resources::volume_path::volume_path;
+use resources::set::Resources;
+use resources::types::role::Role;
 use serde_json::{Value, json};
 
 use crate::classes::Classed;

@@ -7,15 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use resources::capability::{AgentCapability, FrameworkCapability};
-use resources::collection::Resources;
-use resources::form::ResourceForm;
-use resources::id::Principal;
-use resources::operation::Operation;
+use resources::cluster::capability::{AgentCapability, FrameworkCapability};
+use resources::format::wire::ResourceForm;
+use resources::operation::validate::{FrameworkCaller, ListField};
+use resources::operation::{Operation, validate};
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::validate::{self, FrameworkCaller, ListField};
-use resources::value::Scalar;
+use resources::resource::value::Scalar;
+use resources::set::Resources;
+use resources::types::id::Principal;
+use resources::types::role::Role;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -5,13 +5,13 @@ use std::str::FromStr;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use resources::collection::Resources;
-use resources::id::{AgentId, ProviderId, VolumeId};
 use resources::operation::Operation;
+use resources::resource::stable_id::{ReservationId, VolumeKey, reservation_id};
+use resources::resource::value::{Value, ValueKind};
 use resources::resource::{DiskSource, Reservation, Resource};
-use resources::role::Role;
-use resources::stable::{ReservationId, VolumeKey, reservation_id};
-use resources::value::{Value, ValueKind};
+use resources::set::Resources;
+use resources::types::id::{AgentId, ProviderId, VolumeId};
+use resources::types::role::Role;
 
 use crate::strategies::{config, operation, resource, set, stack};
 

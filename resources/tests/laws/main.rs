@@ -10,17 +10,18 @@ use std::collections::BTreeMap;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use resources::collection::Resources;
-use resources::conversion::{Fold, apply_checkpointed, fold};
-use resources::earlier::{Earlier, Trace};
-use resources::form::{Format, ResourceForm};
-use resources::id::VolumeId;
+use resources::format::parse;
+use resources::format::parse::ParsedValue;
+use resources::format::wire::{Format, ResourceForm};
 use resources::operation::Operation;
-use resources::parse::{self, ParsedValue};
+use resources::operation::conversion::{Fold, apply_checkpointed, fold};
 use resources::resource::Resource;
+use resources::resource::value::{Ranges, Scalar};
 use resources::resource::{DiskSource, ReservationKind};
-use resources::role::Role;
-use resources::value::{Ranges, Scalar};
+use resources::set::Resources;
+use resources::set::reverse_diff::{Earlier, Trace};
+use resources::types::id::VolumeId;
+use resources::types::role::Role;
 
 use crate::strategies::{config, is_countable, items, operation, ranges, resource, set};
 

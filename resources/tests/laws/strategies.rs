@@ -6,15 +6,15 @@ use std::sync::Arc;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 use proptest::test_runner::FileFailurePersistence;
-use resources::collection::Resources;
-use resources::id::{Principal, VolumeId};
 use resources::operation::Operation;
+use resources::resource::value::{ItemSet, Range, Ranges, Scalar, Value};
 use resources::resource::{
     Disk, DiskSource, DiskSourceKind, Label, Labels, Persistence, Reservation, ReservationKind,
     Resource, VolumeMode, VolumeMount,
 };
-use resources::role::Role;
-use resources::value::{ItemSet, Range, Ranges, Scalar, Value};
+use resources::set::Resources;
+use resources::types::id::{Principal, VolumeId};
+use resources::types::role::Role;
 
 /// Failing seeds are kept beside this file, and committed.
 pub(crate) fn config() -> ProptestConfig {

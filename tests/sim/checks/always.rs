@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use master::state::{OperationRecord, OperationState, State};
 use raft::{Leadership, Status};
-use resources::id::{LogIndex, OperationId};
-use resources::time::Timestamp;
+use resources::types::id::{LogIndex, OperationId};
+use resources::types::time::Timestamp;
 
 use super::Broken;
 use crate::master::{Masters, Running};
@@ -206,7 +206,7 @@ fn disks_come_first(state: &State, notes: &Notes) -> Result<(), Broken> {
 fn totals_are_conserved(state: &State) -> Result<(), Broken> {
     for agent in state.agents() {
         for name in ["cpus", "mem", "disk"] {
-            let sum = |resources: &resources::collection::Resources| -> i64 {
+            let sum = |resources: &resources::set::Resources| -> i64 {
                 let of_name = resources.iter().filter(|resource| resource.name.as_str() == name);
                 of_name.map(|resource| resource.value.quantity().milli()).sum()
             };

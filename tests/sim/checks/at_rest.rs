@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use agent::Held;
 use master::state::State;
 use raft::Leadership;
-use resources::collection::Resources;
 use resources::operation::Operation;
+use resources::set::Resources;
 
 use super::Broken;
 use crate::agent::volume_name;

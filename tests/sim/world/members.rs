@@ -6,7 +6,7 @@ use std::time::Duration;
 use hyper::Method;
 use master::machine::Replica;
 use raft::Role;
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 use serde_json::json;
 
 use super::World;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use resources::id::Seq;
+use resources::types::id::Seq;
 
 use super::World;
 use crate::agent;

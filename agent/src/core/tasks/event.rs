@@ -4,11 +4,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use resources::id::{ExecutorId, FrameworkId, Seq, TaskId, UpdateId};
-use resources::opaque::Opaque;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, TaskInfo, TaskState, TaskStatus};
-use resources::time::Timestamp;
+use resources::types::id::{ExecutorId, FrameworkId, Seq, TaskId, UpdateId};
+use resources::types::raw_message::Opaque;
+use resources::types::time::Timestamp;
 
 use super::row::{ExecutorKind, ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow, Traits};
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use resources::id::{Seq, TaskId};
-use resources::message::ExecutorExit;
+use resources::cluster::message::ExecutorExit;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, Launch, StatusReason, TaskInfo, TaskState};
+use resources::types::id::{Seq, TaskId};
 
 use super::event::{Facts, Run, Start, Tell, executor_name};
 use super::life::STATUS_UNKNOWN;

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use resources::id::{FrameworkId, TaskId};
-use resources::message::ExecutorExit;
-use resources::opaque::Opaque;
+use resources::cluster::message::ExecutorExit;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
+use resources::types::id::{FrameworkId, TaskId};
+use resources::types::raw_message::Opaque;
 
 use super::event::{Doom, Found, Run, Said, TaskEvent, Tell, Word, executor_name};
 use super::row::{ExecutorKind, TaskName};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use resources::id::FrameworkId;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, TaskReport};
+use resources::types::id::FrameworkId;
 
 use super::row::{ExecutorKind, ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow};
 use super::{CompletedTask, Executor, Task, Tasks};

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use resources::id::{FrameworkId, Seq, TaskId, UpdateId};
-use resources::opaque::Opaque;
-use resources::role::Role;
 use resources::task::{ExecutorInfo, TaskInfo, TaskState, TaskStatus};
-use resources::time::Timestamp;
+use resources::types::id::{FrameworkId, Seq, TaskId, UpdateId};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 /// What names a task on one agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,7 +102,7 @@ pub(crate) struct TaskRow {
     /// As its framework gave it.
     pub(crate) info: TaskInfo,
     /// Who runs it.
-    pub(crate) executor_id: resources::id::ExecutorId,
+    pub(crate) executor_id: resources::types::id::ExecutorId,
     /// What its resources are allocated to.
     pub(crate) role: Role,
     /// The order that launched it.

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use resources::id::UpdateId;
 use resources::task::{
     ExecutorName, StatusReason, StatusSource, StatusUpdate, TaskState, TaskStatus,
 };
+use resources::types::id::UpdateId;
 
 use super::event::{Run, Tell};
 use super::row::TaskName;
@@ -42,8 +42,8 @@ impl Tasks {
             at: self.clock.wall,
             unreachable_at: None,
             healthy: None,
-            data: resources::opaque::Opaque::default(),
-            wire: resources::opaque::Opaque::default(),
+            data: resources::types::raw_message::Opaque::default(),
+            wire: resources::types::raw_message::Opaque::default(),
         };
         self.say(name, status);
     }

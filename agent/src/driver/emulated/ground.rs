@@ -10,10 +10,10 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::time::{Instant, sleep_until};
 
-use resources::collection::Resources;
-use resources::id::{CheckpointId, OperationId, Seq};
-use resources::message::{AgentInfo, Fence};
+use resources::cluster::message::{AgentInfo, Fence};
 use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::{CheckpointId, OperationId, Seq};
 
 use super::{Processes, Told};
 use crate::checkpoint::{Checkpoint, Start, Storage, Stored};

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use resources::id::TaskId;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, TaskInfo, TaskState};
-use resources::time::Timestamp;
+use resources::types::id::TaskId;
+use resources::types::time::Timestamp;
 
 use super::status;
 use crate::core::tasks::event::{Found, Run, Said, TaskEvent, Word};

@@ -3,7 +3,7 @@
 use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use resources::message::MasterMessage;
+use resources::cluster::message::MasterMessage;
 use resources::task::TaskState;
 
 use super::*;

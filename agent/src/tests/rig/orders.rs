@@ -1,13 +1,13 @@
 //! Orders of a test, in their numbers, on the disk of its kind. Next: `mounted.rs`.
 
-use resources::id::{OperationId, Principal, Seq};
-use resources::message::Order;
+use resources::cluster::message::Order;
 use resources::operation::Operation;
+use resources::resource::value::{Scalar, Value};
 use resources::resource::{
     Disk, Labels, Persistence, Reservation, ReservationKind, Resource, VolumeMode, VolumeMount,
 };
-use resources::role::Role;
-use resources::value::{Scalar, Value};
+use resources::types::id::{OperationId, Principal, Seq};
+use resources::types::role::Role;
 
 use super::Rig;
 

@@ -1,10 +1,10 @@
 //! Which permissions operations and registrations need.
 
-use resources::form::ResourceForm;
-use resources::id::{CheckpointId, Seq};
-use resources::message::AgentInfo;
-use resources::parse;
-use resources::role::Role;
+use resources::cluster::message::AgentInfo;
+use resources::format::parse;
+use resources::format::wire::ResourceForm;
+use resources::types::id::{CheckpointId, Seq};
+use resources::types::role::Role;
 use serde_json::json;
 
 use super::*;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use resources::collection::Resources;
-use resources::id::AgentId;
 use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::AgentId;
 
 use super::free::Free;
 use super::ledger::Ledger;

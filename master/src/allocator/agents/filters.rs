@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::collection::Resources;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::time::Timestamp;
 
 use super::entry::AgentIndex;
 use crate::allocator::fairness::drf::NodeId;
@@ -162,7 +162,7 @@ mod tests {
     use std::time::Duration;
 
     use resources::resource::Resource;
-    use resources::value::{Scalar, Value};
+    use resources::resource::value::{Scalar, Value};
 
     use super::*;
 

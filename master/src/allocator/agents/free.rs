@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use resources::collection::Resources;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::set::Resources;
+use resources::types::role::Role;
 
 use crate::allocator::amounts::{Amounts, Kinds};
 use crate::allocator::fairness::drf::NodeId;

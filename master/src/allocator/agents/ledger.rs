@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::collection::Resources;
-use resources::id::FrameworkId;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::set::Resources;
+use resources::types::id::FrameworkId;
+use resources::types::role::Role;
 
 use super::entry::Agent;
 use crate::allocator::amounts::{Amounts, Kinds, is_countable};

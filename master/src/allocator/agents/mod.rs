@@ -9,12 +9,12 @@ pub(super) mod ledger;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId};
-use resources::quota::Quota;
+use resources::cluster::quota::Quota;
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use self::entry::{Agent, AgentIndex};
 use super::Allocator;

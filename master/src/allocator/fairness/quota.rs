@@ -7,11 +7,11 @@
 
 use std::collections::BTreeMap;
 
-use resources::collection::Resources;
-use resources::quantity::Limits;
-use resources::quota::Quota;
-use resources::role::Role;
-use resources::value::Scalar;
+use resources::cluster::quota::Quota;
+use resources::resource::quantity::Limits;
+use resources::resource::value::Scalar;
+use resources::set::Resources;
+use resources::types::role::Role;
 
 use crate::allocator::amounts::{Amounts, Kinds, is_countable};
 use crate::allocator::obstacle::Bound;

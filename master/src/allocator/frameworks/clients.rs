@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use resources::id::{FrameworkId, Principal};
-use resources::role::Role;
+use resources::types::id::{FrameworkId, Principal};
+use resources::types::role::Role;
 
 use super::constraints::Constraints;
 use crate::allocator::fairness::drf::NodeId;

@@ -8,7 +8,7 @@
 use std::fmt;
 
 use regex::{Regex, RegexBuilder};
-use resources::message::AttributeValue;
+use resources::cluster::message::AttributeValue;
 
 use crate::allocator::types::AgentProfile;
 
@@ -193,8 +193,8 @@ impl Eq for Pattern {}
 
 #[cfg(test)]
 mod tests {
-    use resources::message::Attribute;
-    use resources::value::Scalar;
+    use resources::cluster::message::Attribute;
+    use resources::resource::value::Scalar;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 pub(super) mod clients;
 pub mod constraints;
 
-use resources::id::FrameworkId;
-use resources::role::Role;
+use resources::types::id::FrameworkId;
+use resources::types::role::Role;
 
 use super::Allocator;
 use super::fairness::drf::NodeId;

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use resources::id::Principal;
-use resources::text::Text;
+use resources::types::id::Principal;
+use resources::types::shared_str::Text;
 use serde::Serialize;
 use serde_json::Value;
 

@@ -5,10 +5,10 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::response::Response;
-use resources::form::ResourceForm;
-use resources::id::{AgentId, LogIndex, Principal};
+use resources::format::wire::ResourceForm;
 use resources::resource::Resource;
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, LogIndex, Principal};
+use resources::types::time::Timestamp;
 use serde::Serialize;
 
 use super::reconcile;

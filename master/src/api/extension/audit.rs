@@ -7,8 +7,8 @@ use std::io;
 
 use axum::response::Response;
 use raft::Recorded;
-use resources::id::{LogIndex, OperationId};
 use resources::operation::Operation;
+use resources::types::id::{LogIndex, OperationId};
 use serde::Serialize;
 
 use crate::api::App;

@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use resources::collection::Resources;
-use resources::form::ResourceForm;
-use resources::id::{AgentId, FrameworkId};
+use resources::format::wire::ResourceForm;
+use resources::resource::stable_id::{VolumeKey, reservation_id};
+use resources::resource::stack::Stack;
 use resources::resource::{DiskSourceKind, Label, ReservationKind, Resource};
-use resources::stable::{VolumeKey, reservation_id};
-use resources::stack::Stack;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::time::Timestamp;
 use serde::Serialize;
 
 use crate::api::App;

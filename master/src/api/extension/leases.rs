@@ -4,9 +4,9 @@
 use axum::response::Response;
 use proto::convert;
 use proto::mesos::v1::master::call::UnreserveResources;
-use resources::lease::{self, TTL_LABEL};
 use resources::operation::Operation;
-use resources::resource::Resource;
+use resources::resource::lease::TTL_LABEL;
+use resources::resource::{Resource, lease};
 
 use crate::api::App;
 use crate::api::operator::agent_commands;

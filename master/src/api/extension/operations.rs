@@ -2,10 +2,10 @@
 //! members. Must not be needed by any Mesos client. Next: `transaction.rs`.
 
 use axum::response::Response;
-use resources::form::ResourceForm;
-use resources::id::{OperationId, Principal};
-use resources::members::MemberChange;
+use resources::cluster::members::MemberChange;
+use resources::format::wire::ResourceForm;
 use resources::resource::Resource;
+use resources::types::id::{OperationId, Principal};
 use serde::Serialize;
 
 use crate::api::App;

@@ -7,8 +7,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use resources::role::Role;
-use resources::value::Scalar;
+use resources::resource::value::Scalar;
+use resources::types::role::Role;
 use serde::Serialize;
 
 use super::servers;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use axum::response::Response;
 use http::StatusCode;
-use resources::form::ResourceForm;
-use resources::id::{AgentId, FrameworkId, Principal};
+use resources::format::wire::ResourceForm;
 use resources::operation::Operation;
+use resources::operation::validate::LABELS_MAX;
 use resources::resource::{Label, Resource};
-use resources::validate::LABELS_MAX;
+use resources::types::id::{AgentId, FrameworkId, Principal};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

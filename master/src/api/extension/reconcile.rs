@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 
 use axum::response::Response;
-use resources::form::ResourceForm;
-use resources::id::AgentId;
+use resources::format::wire::ResourceForm;
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::types::id::AgentId;
 use serde::{Deserialize, Serialize};
 
 use crate::api::App;
@@ -352,9 +352,9 @@ fn volume(resource: &Resource) -> Option<Vec<Resource>> {
 
 #[cfg(test)]
 mod tests {
-    use resources::id::Seq;
-    use resources::parse;
-    use resources::role::Role;
+    use resources::format::parse;
+    use resources::types::id::Seq;
+    use resources::types::role::Role;
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::response::Response;
 use edge::media::Media;
 use raft::{Member, MemberChange, MembershipError, Role};
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

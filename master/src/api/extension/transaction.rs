@@ -11,7 +11,7 @@ use proto::convert;
 use proto::json::{self, ElementDecoder, JsonError, Node};
 use proto::limits::Limit;
 use proto::mesos::v1::offer;
-use resources::id::AgentId;
+use resources::types::id::AgentId;
 use serde::{Deserialize, Serialize};
 
 use super::operations::OperationEntry;
@@ -148,7 +148,7 @@ pub(crate) fn entry(
     let transaction = view.state.transaction(&parsed).ok_or_else(unknown)?;
     let viewer = app.viewer(incoming);
     let records = || transaction.operation_ids.iter().filter_map(|id| view.state.operation(id));
-    let is_visible = |id: &&resources::id::OperationId| {
+    let is_visible = |id: &&resources::types::id::OperationId| {
         view.state.operation(id).is_none_or(|record| viewer.sees_operation(&record.operation))
     };
     let shown: Vec<OperationEntry<'_>> = records()
@@ -158,14 +158,14 @@ pub(crate) fn entry(
     if shown.is_empty() {
         return Err(unknown());
     }
-    let names = |ids: &'_ [resources::id::OperationId]| -> Vec<String> {
+    let names = |ids: &'_ [resources::types::id::OperationId]| -> Vec<String> {
         ids.iter().filter(is_visible).map(ToString::to_string).collect()
     };
     let (failed, operation_ids) = (names(&transaction.failed), names(&transaction.operation_ids));
     let entry = TransactionEntry {
         transaction_id: transaction.transaction_id.as_str(),
         state: transaction.state().to_string(),
-        principal: transaction.principal.as_ref().map(resources::id::Principal::as_str),
+        principal: transaction.principal.as_ref().map(resources::types::id::Principal::as_str),
         submitted_at: unversioned::seconds(transaction.submitted_at),
         settled_at: transaction.settled_at.map(unversioned::seconds),
         pending: transaction.pending,

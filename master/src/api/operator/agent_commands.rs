@@ -11,7 +11,7 @@ use axum::response::Response;
 use proto::mesos::v1;
 use proto::mesos::v1::master::Call;
 use proto::mesos::v1::master::call::{Type, drain_agent};
-use resources::id::{AgentId, Principal};
+use resources::types::id::{AgentId, Principal};
 use serde::Deserialize;
 
 use crate::api::App;

@@ -12,7 +12,7 @@ use proto::mesos::v1;
 use proto::mesos::v1::allocator::{InverseOfferStatus, inverse_offer_status::Status};
 use proto::mesos::v1::maintenance::cluster_status::DrainingMachine;
 use proto::mesos::v1::maintenance::{ClusterStatus, Schedule};
-use resources::machine::{InvalidSchedule, MachineId};
+use resources::cluster::machine::{InvalidSchedule, MachineId};
 
 use crate::api::App;
 use crate::api::render::read_context::Picture;

@@ -10,8 +10,8 @@ use http::Method;
 use proto::convert;
 use proto::mesos::v1::master::call::UpdateQuota;
 use proto::mesos::v1::quota::{QuotaRequest, QuotaStatus};
-use resources::quota::{Quota, QuotaConfig};
-use resources::role::Role;
+use resources::cluster::quota::{Quota, QuotaConfig};
+use resources::types::role::Role;
 
 use crate::api::App;
 use crate::api::render::read_context::Picture;

@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::response::Response;
 use edge::form;
 use proto::mesos::v1::master::call::Teardown;
-use resources::id::FrameworkId;
+use resources::types::id::FrameworkId;
 
 use super::agent_commands;
 use crate::api::App;

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use proto::convert::shown::ShownTasks;
-use resources::id::TaskId;
-use resources::trie::Trie;
+use proto::convert::render::ShownTasks;
+use resources::containers::trie::Trie;
+use resources::types::id::TaskId;
 
 use super::prefetch;
 use super::read_context::{Picture, Reach, Source};

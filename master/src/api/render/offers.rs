@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId};
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId};
 
 use super::usage::allocated_sum;
 use crate::api::App;

@@ -1,7 +1,7 @@
 //! What a read shows: the state of one moment, the offers that are out, and the rights of who
 //! reads. Pure. Must not know in which form an answer goes out. Next: `shapes.rs`.
 
-use resources::id::Principal;
+use resources::types::id::Principal;
 
 use super::offers::Offers;
 use super::unversioned::stored_info;

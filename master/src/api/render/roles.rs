@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::collection::Resources;
-use resources::id::FrameworkId;
+use resources::cluster::weight::Weight;
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::value::{Scalar, Value};
-use resources::weight::Weight;
+use resources::resource::value::{Scalar, Value};
+use resources::set::Resources;
+use resources::types::id::FrameworkId;
+use resources::types::role::Role;
 use serde::Serialize;
 
 use super::read_context::Picture;

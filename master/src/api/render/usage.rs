@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId};
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::set::Resources;
 use resources::task::ExecutorName;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::role::Role;
 
 use super::{prefetch, unversioned};
 use crate::state::State;

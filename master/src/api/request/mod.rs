@@ -18,7 +18,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use edge::form::{self, InvalidForm};
-use edge::patience::{BODY_IS_LATE, BODY_TIME_MAX};
+use edge::timeouts::{BODY_IS_LATE, BODY_TIME_MAX};
 use http::header::{CONTENT_LENGTH, EXPECT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method};
@@ -26,7 +26,7 @@ use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use proto::mesos::v1::master::Call;
 use proto::mesos::v1::master::call::Type;
-use resources::id::Principal;
+use resources::types::id::Principal;
 
 use self::error::Failure;
 use crate::state::command::{CommandKind, SourceAddr};

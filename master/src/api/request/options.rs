@@ -70,7 +70,7 @@ impl Options {
         let query = incoming.query()?;
         let timeout = match query.get("timeout") {
             None => WAIT_DEFAULT,
-            Some(text) => resources::parse::duration(text)
+            Some(text) => resources::format::parse::duration(text)
                 .map_err(|error| Failure::bad_request(format!("Malformed 'timeout': {error}")))?,
         };
         let wait = match query.get("wait").map(String::as_str) {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use http::Uri;
-use resources::id::Term;
+use resources::types::id::Term;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
@@ -127,7 +127,7 @@ pub(crate) fn location(advertise: &str, uri: &Uri) -> String {
 
 #[cfg(test)]
 mod tests {
-    use resources::id::MasterId;
+    use resources::types::id::MasterId;
 
     use super::*;
 

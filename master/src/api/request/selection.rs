@@ -8,8 +8,8 @@ use axum::response::Response;
 use edge::form;
 use http::HeaderValue;
 use http::header::LINK;
+use resources::operation::validate::LABELS_MAX;
 use resources::resource::Label;
-use resources::validate::LABELS_MAX;
 use serde::Serialize;
 use serde_json::Value;
 

@@ -4,7 +4,7 @@
 
 use axum::response::Response;
 use http::{HeaderName, HeaderValue};
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 
 use crate::api::App;
 use crate::leader::Consistency;

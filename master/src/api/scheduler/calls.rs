@@ -8,8 +8,8 @@ use proto::convert::{self, InvalidWire};
 use proto::mesos::v1;
 use proto::mesos::v1::scheduler::Call;
 use proto::mesos::v1::scheduler::call::{self, Type};
-use resources::id::{FrameworkId, StreamId};
-use resources::opaque::Opaque;
+use resources::types::id::{FrameworkId, StreamId};
+use resources::types::raw_message::Opaque;
 
 use super::framework::{self, Described, Fill};
 use super::{STREAM_ID, accept, empty, refused};
@@ -169,7 +169,7 @@ fn answer_inverse(ids: &[v1::OfferId], is_accepted: bool, filters: Option<&v1::F
 /// A call that names what is no role is taken and does nothing (spec §4.4).
 fn of_roles(
     texts: Option<Vec<String>>,
-    ask: impl FnOnce(std::collections::BTreeSet<resources::role::Role>) -> Ask,
+    ask: impl FnOnce(std::collections::BTreeSet<resources::types::role::Role>) -> Ask,
 ) -> Ask {
     parts::roles(&texts.unwrap_or_default()).map_or(Ask::Nothing, ask)
 }

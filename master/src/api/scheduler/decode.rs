@@ -5,7 +5,7 @@ use edge::media::Media;
 use proto::mesos::v1;
 use proto::mesos::v1::scheduler::Call;
 use proto::mesos::v1::scheduler::call::Type;
-use resources::id::Principal;
+use resources::types::id::Principal;
 
 use crate::api::request::error::Failure;
 use crate::api::request::{Incoming, negotiate};

@@ -6,8 +6,9 @@ use prost::Message as _;
 use proto::convert;
 use proto::mesos::v1;
 use proto::mesos::v1::scheduler::OfferConstraints;
-use resources::framework_rules::{self, InvalidFramework};
-use resources::id::Principal;
+use resources::task::framework_rules;
+use resources::task::framework_rules::InvalidFramework;
+use resources::types::id::Principal;
 
 use super::patterns;
 use crate::api::App;

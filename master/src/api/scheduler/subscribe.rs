@@ -10,7 +10,7 @@ use http::header::CONTENT_TYPE;
 use proto::convert;
 use proto::mesos::v1::scheduler::Call;
 use raft::adapter::runtime::random;
-use resources::id::{FrameworkId, StreamId};
+use resources::types::id::{FrameworkId, StreamId};
 use tokio::sync::mpsc;
 
 use super::encode::Encoder;

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
-use edge::line;
-use edge::patience::{self, Conduct, HEAD_TIME_MAX};
+use edge::timeouts::{Conduct, HEAD_TIME_MAX};
+use edge::{keepalive, timeouts};
 use http::header::{CONNECTION, CONTENT_LENGTH};
 use http::{HeaderValue, Method, Version};
 use hyper::body::Incoming;
@@ -197,7 +197,7 @@ impl Connection {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, peer = %self.peer, "no TCP_NODELAY");
         }
-        if let Err(error) = line::watch(&stream) {
+        if let Err(error) = keepalive::watch(&stream) {
             tracing::debug!(%error, peer = %self.peer, "nobody watches this connection");
         }
         let mut stream = match &self.tls {
@@ -324,7 +324,7 @@ async fn serve(
             Ok::<_, Infallible>(ends.last(bypass.divert(seen.watch(answer, version)), version))
         })
     });
-    let mut builder = patience::server();
+    let mut builder = timeouts::server();
     // Each event of a scheduler is a chunk, and the library would write only sixteen at a time.
     builder.http1().writev(false).max_buf_size(BUFFER_BYTES_MAX);
     builder

@@ -10,9 +10,9 @@ use proto::convert;
 use proto::json::ElementDecoder;
 use proto::limits::Limit;
 use proto::mesos::v1;
-use resources::id::AgentId;
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::types::id::AgentId;
 
 use crate::api::App;
 use crate::api::request::Incoming;

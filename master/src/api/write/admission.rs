@@ -5,10 +5,9 @@
 
 use std::sync::Arc;
 
-use resources::id::{AgentId, Principal};
-use resources::operation::Operation;
+use resources::operation::{Operation, validate};
 use resources::resource::Resource;
-use resources::validate;
+use resources::types::id::{AgentId, Principal};
 
 use crate::api::App;
 use crate::api::extension::leases;

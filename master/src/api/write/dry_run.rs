@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 use axum::response::Response;
-use resources::form::ResourceForm;
-use resources::id::AgentId;
+use resources::format::wire::ResourceForm;
 use resources::resource::Resource;
+use resources::types::id::AgentId;
 use serde::Serialize;
 
 use crate::api::App;

@@ -10,7 +10,7 @@ use axum::response::Response;
 use futures::future;
 use http::header::ETAG;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use resources::id::{AgentId, OperationId};
+use resources::types::id::{AgentId, OperationId};
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@
 use axum::body::Body;
 use axum::response::Response;
 use proto::mesos::v1::master::call::GuardRole;
-use resources::role::Role;
+use resources::types::role::Role;
 
 use super::audit_buffer::Manner;
 use super::{dry_run, execute};

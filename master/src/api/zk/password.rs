@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use proto::zk::{Connect, Connected, PASSWORD_BYTES};
-use resources::id::{ClusterId, Incarnation};
+use resources::types::id::{ClusterId, Incarnation};
 use sha2::{Digest, Sha256};
 
 use super::tree::Mark;

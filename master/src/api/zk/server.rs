@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use edge::line;
+use edge::keepalive;
 use futures::{SinkExt, StreamExt};
 use proto::zk::{Call, Connect, Reply, Request};
 use raft::adapter::runtime::random;
@@ -112,7 +112,7 @@ async fn serve(
     mut leader: watch::Receiver<Option<Leader>>,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    line::watch(&stream)?;
+    keepalive::watch(&stream)?;
     let mut stream = match tls {
         None => Stream::from(stream),
         Some(tls) => tls.accept(stream, peer).await.ok_or(io::ErrorKind::ConnectionAborted)?,

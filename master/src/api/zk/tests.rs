@@ -4,7 +4,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proto::zk::{Body, Call, Change, Connect, ErrorCode, Event, Reply, Request, Watches, xid};
-use resources::id::{ClusterId, Incarnation, Term};
+use resources::types::id::{ClusterId, Incarnation, Term};
 
 use super::password::{Admitted, Realm};
 use super::session::Session;

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use proto::zk::Stat;
-use resources::id::Term;
+use resources::types::id::Term;
 
 const ROOT: &str = "/";
 /// The node that clients watch, without the slash before it.

@@ -13,8 +13,8 @@
 
 use std::time::Duration;
 
-use resources::id::AgentId;
-use resources::time::Timestamp;
+use resources::types::id::AgentId;
+use resources::types::time::Timestamp;
 
 use super::frameworks::propose;
 use crate::leader::types::event::{Action, Origin};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use resources::id::{AgentId, FrameworkId};
 use resources::task::TaskState;
+use resources::types::id::{AgentId, FrameworkId};
 
 use crate::leader::types::scheduler::Ask;
 use crate::state::command::Change;

@@ -12,8 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use resources::id::{AgentId, FrameworkId, OfferId, StreamId};
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, FrameworkId, OfferId, StreamId};
+use resources::types::time::Timestamp;
 
 use super::Core;
 use crate::leader::types::event::Action;

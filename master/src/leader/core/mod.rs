@@ -25,10 +25,10 @@ mod tasks;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use resources::id::{AgentId, FrameworkId, Incarnation, OfferId, OperationId, Term};
-use resources::role::Role;
-use resources::time::Timestamp;
-use resources::weight::Weight;
+use resources::cluster::weight::Weight;
+use resources::types::id::{AgentId, FrameworkId, Incarnation, OfferId, OperationId, Term};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 pub use self::agent_gc::Forgetting;
 use self::agent_gc::Sweeper;

@@ -8,7 +8,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-use resources::message::{MasterMessage, Order};
+use resources::cluster::message::{MasterMessage, Order};
 use resources::operation::Operation;
 use resources::resource::Resource;
 

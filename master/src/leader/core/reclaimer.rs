@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 
 use super::sessions::Sessions;
 use crate::leader::types::event::{Action, Origin, Proposal};

@@ -12,8 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use resources::id::{FrameworkId, OperationId};
-use resources::time::Timestamp;
+use resources::types::id::{FrameworkId, OperationId};
+use resources::types::time::Timestamp;
 
 /// Wait before the first repeat.
 const FIRST: Duration = Duration::from_secs(10);

@@ -12,10 +12,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use resources::id::{AgentId, FrameworkId, TaskId, UpdateId};
-use resources::message::{ExecutorExit, Instruction};
+use resources::cluster::message::{ExecutorExit, Instruction};
 use resources::task::{StatusUpdate, TaskState, TaskStatus};
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, FrameworkId, TaskId, UpdateId};
+use resources::types::time::Timestamp;
 
 use super::frameworks::propose;
 use crate::leader::types::event::{Action, Origin};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 
 use super::Handle;
 use crate::history::{Event, Forgotten, Place, Record};

@@ -4,8 +4,8 @@
 use std::io;
 
 use raft::{Member, MemberChange, MembershipError, ProposeError, Recorded, Stretch};
-use resources::id::{AgentId, CheckpointId, LogIndex, Principal};
-use resources::text::Text;
+use resources::types::id::{AgentId, CheckpointId, LogIndex, Principal};
+use resources::types::shared_str::Text;
 use tokio::sync::watch;
 
 use super::Handle;

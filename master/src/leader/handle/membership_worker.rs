@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use raft::{MemberChange, MembershipError};
-use resources::id::MasterId;
+use resources::types::id::MasterId;
 
 use super::Handle;
 use super::view::Leadership;

@@ -15,10 +15,10 @@ use std::time::Duration;
 use futures::channel::mpsc::{Receiver, Sender};
 use parking_lot::Mutex;
 use raft::Node;
-use resources::id::{
+use resources::cluster::message::AgentMessage;
+use resources::types::id::{
     AgentId, ClusterId, FrameworkId, Incarnation, OfferId, OperationId, Principal,
 };
-use resources::message::AgentMessage;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use raft::ProposeError;
-use resources::id::AgentId;
+use resources::types::id::AgentId;
 
 use super::Handle;
 use super::view::{AgentView, Consistency, ReadFailure, View};

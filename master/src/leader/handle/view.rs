@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use resources::id::{AgentId, LogIndex, MasterId, Term};
-use resources::time::Timestamp;
-use resources::trie::Trie;
+use resources::containers::trie::Trie;
+use resources::types::id::{AgentId, LogIndex, MasterId, Term};
+use resources::types::time::Timestamp;
 use thiserror::Error;
 
 use crate::leader::types::event::SessionView;

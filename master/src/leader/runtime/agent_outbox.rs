@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use futures::channel::mpsc;
-use resources::message::{Fence, MasterMessage};
+use resources::cluster::message::{Fence, MasterMessage};
 
 use super::agent_reader::Heard;
 use crate::leader::types::event::SessionId;
@@ -68,7 +68,7 @@ impl Outboxes {
 #[cfg(test)]
 mod tests {
     use futures::StreamExt as _;
-    use resources::id::{ClusterId, Incarnation, Term};
+    use resources::types::id::{ClusterId, Incarnation, Term};
 
     use super::*;
     use crate::leader::handle::Inbox;

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::stream::{AbortHandle, Abortable, BoxStream, SelectAll, abortable};
 use futures::{Stream, StreamExt as _};
-use resources::message::AgentMessage;
+use resources::cluster::message::AgentMessage;
 use tokio::sync::mpsc;
 
 use crate::leader::handle::Inbox;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 use tokio::time::Instant;
 
 /// What a clock on the wall shows: it may be wrong, and jump. The default is the system's.

@@ -2,9 +2,8 @@
 //! entries that were applied. Must not decide anything. Next: `office.rs`.
 
 use raft::AppliedBatch;
-use resources::id::StreamId;
-use resources::id::Term;
 use resources::operation::Operation;
+use resources::types::id::{StreamId, Term};
 use tokio::task::JoinError;
 
 use super::waiters::AskReply;

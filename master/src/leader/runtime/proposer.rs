@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raft::adapter::runtime::random;
 use raft::{Batch, Committed, Node, ProposeError};
-use resources::id::{ClusterId, MasterId, OperationId, Term};
-use resources::time::Timestamp;
+use resources::types::id::{ClusterId, MasterId, OperationId, Term};
+use resources::types::time::Timestamp;
 
 use super::clock::{Clock, WallClock};
 use crate::leader::core::RETRY_AFTER;

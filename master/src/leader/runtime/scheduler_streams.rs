@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use resources::id::StreamId;
+use resources::types::id::StreamId;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use resources::id::Term;
-use resources::message::Fence;
+use resources::cluster::message::Fence;
+use resources::types::id::Term;
 use tokio::time::Instant;
 
 use crate::leader::types::event::{Action, Event};

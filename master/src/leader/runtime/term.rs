@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raft::{Leadership as NodeLeadership, ProposeError};
-use resources::id::Term;
+use resources::types::id::Term;
 
 use crate::leader::handle::view::Leadership;
 use crate::leader::types::event::Event;

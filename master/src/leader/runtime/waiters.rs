@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use resources::id::OperationId;
+use resources::types::id::OperationId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 

@@ -9,13 +9,13 @@ use std::path::Path;
 use futures::StreamExt as _;
 use futures::channel::mpsc::Receiver;
 use raft::NodeConfig;
-use resources::collection::Resources;
-use resources::id::{AgentId, CheckpointId, MasterId, OperationId, Principal, Seq};
-use resources::message::{AgentInfo, AgentMessage, MasterMessage, Order, Registration};
+use resources::cluster::message::{AgentInfo, AgentMessage, MasterMessage, Order, Registration};
 use resources::operation::Operation;
+use resources::resource::value::{Scalar, Value};
 use resources::resource::{Labels, Reservation, ReservationKind, Resource};
-use resources::role::Role;
-use resources::value::{Scalar, Value};
+use resources::set::Resources;
+use resources::types::id::{AgentId, CheckpointId, MasterId, OperationId, Principal, Seq};
+use resources::types::role::Role;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Keys, conditions, transactions and dry runs over a real node.
 
-use resources::id::OperationId;
+use resources::types::id::OperationId;
 
 use super::*;
 use crate::state::command::IdempotencyKey;

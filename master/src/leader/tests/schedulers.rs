@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::framework::FrameworkInfo;
-use resources::id::{FrameworkId, StreamId, TaskId, UpdateId};
-use resources::opaque::Opaque;
+use resources::task::framework::FrameworkInfo;
 use resources::task::{StatusSource, StatusUpdate, TaskInfo, TaskState, TaskStatus};
+use resources::types::id::{FrameworkId, StreamId, TaskId, UpdateId};
+use resources::types::raw_message::Opaque;
 
 use super::*;
 use crate::leader::types::scheduler::{

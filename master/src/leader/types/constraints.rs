@@ -11,8 +11,8 @@ use proto::mesos::v1::scheduler::attribute_constraint::selector::{
     PseudoattributeType, Selector as WireSelector,
 };
 use proto::mesos::v1::scheduler::{AttributeConstraint, attribute_constraint};
-use resources::opaque::Opaque;
-use resources::role::Role;
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
 
 use crate::allocator::frameworks::constraints::{
     Constraint, Constraints, Pattern, Predicate, Selector,

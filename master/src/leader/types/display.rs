@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use resources::message::{MasterMessage, Order};
+use resources::cluster::message::{MasterMessage, Order};
 
 use super::event::{Action, Origin, Proposal};
 use super::request::{Granted, Request};

@@ -11,11 +11,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use resources::id::{AgentId, FrameworkId, OperationId, Principal, Seq, StreamId, Term};
-use resources::message::{AgentMessage, MasterMessage, Registration};
+use resources::cluster::message::{AgentMessage, MasterMessage, Registration};
+use resources::containers::trie::Trie;
 use resources::resource::Resource;
-use resources::time::Timestamp;
-use resources::trie::Trie;
+use resources::types::id::{AgentId, FrameworkId, OperationId, Principal, Seq, StreamId, Term};
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::request::{Administration, Granted, NotSettled, ProposeFailure, Refusal, Request};

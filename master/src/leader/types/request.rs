@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use resources::id::{AgentId, OperationId, Principal};
 use resources::operation::Operation;
+use resources::types::id::{AgentId, OperationId, Principal};
 use thiserror::Error;
 
 use crate::state::State;

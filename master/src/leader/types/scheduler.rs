@@ -13,17 +13,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::framework::FrameworkInfo;
-use resources::id::{
+use resources::cluster::machine::Unavailability;
+use resources::cluster::message::AgentInfo;
+use resources::set::Resources;
+use resources::task::ExecutorName;
+use resources::task::framework::FrameworkInfo;
+use resources::types::id::{
     AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Principal, StreamId, TaskId, UpdateId,
 };
-use resources::machine::Unavailability;
-use resources::message::AgentInfo;
-use resources::opaque::Opaque;
-use resources::role::Role;
-use resources::task::ExecutorName;
-use resources::time::Timestamp;
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use thiserror::Error;
 
 use super::request::ProposeFailure;

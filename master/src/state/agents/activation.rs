@@ -6,10 +6,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use resources::id::AgentId;
-use resources::kill_policy::grace_period;
-use resources::message::Instruction;
-use resources::time::Timestamp;
+use resources::cluster::message::Instruction;
+use resources::task::kill_policy::grace_period;
+use resources::types::id::AgentId;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Agent;

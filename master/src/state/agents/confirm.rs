@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::conversion::{Fold, fold};
-use resources::earlier::{Earlier, Trace};
-use resources::id::{AgentId, OperationId, Seq};
 use resources::operation::Operation;
-use resources::time::Timestamp;
+use resources::operation::conversion::{Fold, fold};
+use resources::set::Resources;
+use resources::set::reverse_diff::{Earlier, Trace};
+use resources::types::id::{AgentId, OperationId, Seq};
+use resources::types::time::Timestamp;
 
 use super::{Agent, AgentStatus};
 use crate::state::command::rejection::Rejection;

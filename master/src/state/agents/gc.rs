@@ -7,9 +7,9 @@
 
 use std::sync::Arc;
 
-use resources::id::{AgentId, CheckpointId, Principal, Seq};
-use resources::message::Registration;
-use resources::time::Timestamp;
+use resources::cluster::message::Registration;
+use resources::types::id::{AgentId, CheckpointId, Principal, Seq};
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::activation::Activation;

@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::earlier::Trace;
-use resources::id::{AgentId, CheckpointId};
-use resources::message::AgentInfo;
-use resources::time::Timestamp;
+use resources::cluster::message::AgentInfo;
+use resources::set::Resources;
+use resources::set::reverse_diff::Trace;
+use resources::types::id::{AgentId, CheckpointId};
+use resources::types::time::Timestamp;
 
 use super::presence::GONE;
 use crate::state::command::rejection::Rejection;

@@ -15,16 +15,16 @@ pub mod usage;
 use std::fmt;
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::earlier::Earlier;
-use resources::id::{AgentId, CheckpointId, FrameworkId, LogIndex, Principal, Seq};
-use resources::message::{AgentInfo, Order, Registration};
-use resources::persistent::{PersistentMap, Shared};
+use resources::cluster::message::{AgentInfo, Order, Registration};
+use resources::containers::persistent::{PersistentMap, Shared};
+use resources::containers::trie::Trie;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::set::Resources;
+use resources::set::reverse_diff::Earlier;
 use resources::task::ExecutorName;
-use resources::time::Timestamp;
-use resources::trie::Trie;
+use resources::types::id::{AgentId, CheckpointId, FrameworkId, LogIndex, Principal, Seq};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use self::activation::Activation;
 use self::presence::Presence;

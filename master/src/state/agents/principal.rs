@@ -1,7 +1,7 @@
 //! Binds each agent to the principal that it first authenticated as, so that another principal
 //! cannot take it over with a copy of its work directory. The gRPC edge enforces the binding.
 
-use resources::id::{AgentId, CheckpointId, Principal};
+use resources::types::id::{AgentId, CheckpointId, Principal};
 
 use crate::state::State;
 use crate::state::command::rejection::Rejection;

@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-use resources::id::Seq;
 use resources::resource::Resource;
+use resources::types::id::Seq;
 use serde::{Deserialize, Serialize};
 
 use crate::state::agents::reconcile::Held;

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use resources::collection::Resources;
-use resources::conversion::Unconvertible;
-use resources::id::FrameworkId;
 use resources::operation::Operation;
+use resources::operation::conversion::Unconvertible;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::set::Resources;
+use resources::types::id::FrameworkId;
+use resources::types::role::Role;
 
 use super::Agent;
 

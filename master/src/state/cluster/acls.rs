@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use resources::text::Text;
+use resources::types::shared_str::Text;
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use resources::id::AgentId;
-use resources::machine::{MachineId, Unavailability, Window, check_machines, check_schedule};
-use resources::message::{AgentInfo, Instruction};
+use resources::cluster::machine::{
+    MachineId, Unavailability, Window, check_machines, check_schedule,
+};
+use resources::cluster::message::{AgentInfo, Instruction};
 use resources::task::{StatusReason, TaskState};
+use resources::types::id::AgentId;
 use serde::{Deserialize, Serialize};
 
 use crate::state::agents::Agent;

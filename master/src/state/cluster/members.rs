@@ -4,9 +4,9 @@
 
 use std::fmt;
 
-use resources::id::{LogIndex, MasterId, OperationId, Principal, Term};
-use resources::members::{MemberChange, MembershipError};
-use resources::time::Timestamp;
+use resources::cluster::members::{MemberChange, MembershipError};
+use resources::types::id::{LogIndex, MasterId, OperationId, Principal, Term};
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::state::command::Response;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use resources::quantity::Quantities;
-use resources::quota::{Quota, QuotaConfig};
+use resources::cluster::quota::{Quota, QuotaConfig};
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::value::{Scalar, Value};
+use resources::resource::quantity::Quantities;
+use resources::resource::value::{Scalar, Value};
+use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use resources::role::Role;
-use resources::weight::Weight;
+use resources::cluster::weight::Weight;
+use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::conversion::{Fold, fold};
-use resources::id::{AgentId, CheckpointId, OperationId, Seq};
-use resources::persistent::PersistentMap;
-use resources::quota::QuotaConfig;
+use resources::cluster::quota::QuotaConfig;
+use resources::containers::persistent::PersistentMap;
+use resources::containers::trie::Trie;
+use resources::operation::conversion::{Fold, fold};
 use resources::resource::Resource;
-use resources::trie::Trie;
+use resources::set::Resources;
+use resources::types::id::{AgentId, CheckpointId, OperationId, Seq};
 use rmp_serde::Deserializer;
 use rmp_serde::decode::Error::InvalidMarkerRead;
 use serde::Deserialize as _;

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use resources::framework::FrameworkInfo;
-use resources::id::{FrameworkId, OperationId};
-use resources::opaque::Opaque;
-use resources::persistent::PersistentMap;
-use resources::role::Role;
-use resources::time::Timestamp;
-use resources::trie::Trie;
+use resources::containers::persistent::PersistentMap;
+use resources::containers::trie::Trie;
+use resources::task::framework::FrameworkInfo;
+use resources::types::id::{FrameworkId, OperationId};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Corrupt, Row};

@@ -29,16 +29,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use resources::id::{
+use resources::cluster::message::AgentInfo;
+use resources::cluster::quota::QuotaConfig;
+use resources::cluster::weight::Weight;
+use resources::resource::Resource;
+use resources::types::id::{
     AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, MasterId, Principal, Seq,
 };
-use resources::message::AgentInfo;
-use resources::quota::QuotaConfig;
-use resources::resource::Resource;
-use resources::role::Role;
-use resources::text::Text;
-use resources::time::Timestamp;
-use resources::weight::Weight;
+use resources::types::role::Role;
+use resources::types::shared_str::Text;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use thiserror::Error;

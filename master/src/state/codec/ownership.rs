@@ -4,10 +4,10 @@
 use std::iter;
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::id::{FrameworkId, Seq};
 use resources::resource::Resource;
-use resources::stack::Stack;
+use resources::resource::stack::Stack;
+use resources::set::Resources;
+use resources::types::id::{FrameworkId, Seq};
 use serde::{Deserialize, Serialize};
 
 use crate::state::reservations::ownership::Tenure;

@@ -3,11 +3,11 @@
 
 use std::fmt;
 
-use resources::id::{AgentId, FrameworkId, OperationId};
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::role::Role;
 use resources::task::{ExecutorInfo, StatusReason, TaskInfo};
+use resources::types::id::{AgentId, FrameworkId, OperationId};
+use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
 /// An ACCEPT whose offers were taken.

@@ -5,9 +5,9 @@
 
 use std::fmt;
 
-use resources::id::{AgentId, Principal};
-use resources::text::Text;
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, Principal};
+use resources::types::shared_str::Text;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{CommandKind, SourceAddr};

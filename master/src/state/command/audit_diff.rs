@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use resources::id::{AgentId, FrameworkId};
 use resources::resource::Resource;
-use resources::stable::reservation_id;
+use resources::resource::stable_id::reservation_id;
+use resources::types::id::{AgentId, FrameworkId};
 use serde::{Deserialize, Serialize};
 
 use super::{CommandKind, level};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use resources::digest;
+use resources::set::digest;
 
 use super::super::operations::describe;
 use super::CommandKind;

@@ -4,13 +4,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use resources::id::{
+use resources::cluster::machine::MachineId;
+use resources::cluster::message::Instruction;
+use resources::resource::Resource;
+use resources::types::id::{
     AgentId, CheckpointId, ClusterId, FrameworkId, MasterId, OperationId, Seq, Term,
 };
-use resources::machine::MachineId;
-use resources::message::Instruction;
-use resources::resource::Resource;
-use resources::role::Role;
+use resources::types::role::Role;
 
 use super::notice::Notice;
 use crate::state::agents::presence::Presence;

@@ -18,20 +18,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use resources::framework::FrameworkInfo;
-use resources::id::{
+use resources::cluster::members::MemberChange;
+use resources::cluster::message::{ExecutorExit, Registration};
+use resources::operation::Operation;
+use resources::resource::Resource;
+use resources::task::StatusUpdate;
+use resources::task::framework::FrameworkInfo;
+use resources::types::id::{
     AgentId, ClusterId, FrameworkId, Incarnation, MasterId, OperationId, Principal, Seq, TaskId,
     Term, UpdateId,
 };
-use resources::members::MemberChange;
-use resources::message::{ExecutorExit, Registration};
-use resources::opaque::Opaque;
-use resources::operation::Operation;
-use resources::resource::Resource;
-use resources::role::Role;
-use resources::task::StatusUpdate;
-use resources::text::Text;
-use resources::time::Timestamp;
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
+use resources::types::shared_str::Text;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use self::accept::Accept;

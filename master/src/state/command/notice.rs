@@ -3,10 +3,10 @@
 
 use std::fmt;
 
-use resources::id::{AgentId, OperationId, UpdateId};
-use resources::message::ExecutorExit;
+use resources::cluster::message::ExecutorExit;
 use resources::resource::Resource;
 use resources::task::TaskStatus;
+use resources::types::id::{AgentId, OperationId, UpdateId};
 
 use crate::state::operations::OperationState;
 

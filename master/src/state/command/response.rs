@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use resources::id::{AgentId, FrameworkId, OperationId};
 use resources::resource::Resource;
+use resources::types::id::{AgentId, FrameworkId, OperationId};
 use serde::{Deserialize, Serialize};
 
 use super::audit_diff::Amendment;

@@ -10,16 +10,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use resources::capability::FrameworkCapability;
-use resources::framework::FrameworkInfo;
-use resources::id::{AgentId, FrameworkId, OperationId, TaskId};
-use resources::message::Instruction;
-use resources::opaque::Opaque;
-use resources::persistent::PersistentMap;
-use resources::role::Role;
+use resources::cluster::capability::FrameworkCapability;
+use resources::cluster::message::Instruction;
+use resources::containers::persistent::PersistentMap;
+use resources::containers::trie::Trie;
 use resources::task::TaskState;
-use resources::time::Timestamp;
-use resources::trie::Trie;
+use resources::task::framework::FrameworkInfo;
+use resources::types::id::{AgentId, FrameworkId, OperationId, TaskId};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use self::tasks::Task;

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use resources::id::FrameworkId;
-use resources::persistent::PersistentMap;
+use resources::containers::persistent::PersistentMap;
+use resources::containers::trie::Trie;
 use resources::task::{ExecutorName, StatusReason, TaskState};
-use resources::trie::Trie;
+use resources::types::id::FrameworkId;
 
 use super::super::agents::Agent;
 use super::super::command::{Absence, Change, Effect, Response};

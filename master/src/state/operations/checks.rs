@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::conversion::Unconvertible;
-use resources::id::{AgentId, LogIndex, OperationId, Principal};
-use resources::operation::Operation;
+use resources::operation::conversion::Unconvertible;
+use resources::operation::validate::InvalidOperation;
+use resources::operation::{Operation, validate};
 use resources::resource::Resource;
-use resources::validate::{self, InvalidOperation};
+use resources::set::Resources;
+use resources::types::id::{AgentId, LogIndex, OperationId, Principal};
 
 use super::name;
 use crate::state::State;

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::collection::Resources;
-use resources::id::{AgentId, LogIndex, Principal};
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::text::Text;
+use resources::set::Resources;
+use resources::types::id::{AgentId, LogIndex, Principal};
+use resources::types::shared_str::Text;
 
 use super::Stamp;
 use super::checks::check_form;

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::id::{AgentId, Principal};
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::types::id::{AgentId, Principal};
 
 use super::dry_run::{Asked, Together};
 use crate::state::State;

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use resources::id::{AgentId, FrameworkId, OperationId, UpdateId};
 use resources::operation::Operation;
 use resources::task::{ExecutorName, Launch, StatusReason, TaskState};
+use resources::types::id::{AgentId, FrameworkId, OperationId, UpdateId};
 
 use super::{OperationRecord, OperationState};
 use crate::state::State;

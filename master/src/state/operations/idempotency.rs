@@ -5,9 +5,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use resources::id::{LogIndex, Principal};
-use resources::persistent::PersistentMap;
-use resources::time::Timestamp;
+use resources::containers::persistent::PersistentMap;
+use resources::types::id::{LogIndex, Principal};
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

@@ -11,13 +11,13 @@ pub mod transactions;
 use std::fmt;
 use std::sync::Arc;
 
-use resources::conversion::Unconvertible;
-use resources::earlier::Trace;
-use resources::id::{AgentId, FrameworkId, LogIndex, OperationId, Principal, Seq};
-use resources::message::Order;
+use resources::cluster::message::Order;
 use resources::operation::Operation;
-use resources::time::Timestamp;
-use resources::value::Value;
+use resources::operation::conversion::Unconvertible;
+use resources::resource::value::Value;
+use resources::set::reverse_diff::Trace;
+use resources::types::id::{AgentId, FrameworkId, LogIndex, OperationId, Principal, Seq};
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use self::transactions::TransactionId;

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use resources::id::{AgentId, InvalidId, LogIndex, OperationId, Principal};
 use resources::operation::Operation;
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, InvalidId, LogIndex, OperationId, Principal};
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{OperationRecord, OperationState, Stamp};

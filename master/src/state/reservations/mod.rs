@@ -6,9 +6,9 @@ pub mod owner_guard;
 pub mod ownership;
 pub mod safeguards;
 
-use resources::collection::Resources;
-use resources::stable::{ReservationId, reservation_id};
-use resources::stack::Stack;
+use resources::resource::stable_id::{ReservationId, reservation_id};
+use resources::resource::stack::Stack;
+use resources::set::Resources;
 
 use super::agents::Agent;
 

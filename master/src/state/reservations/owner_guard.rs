@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use resources::id::Principal;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::types::id::Principal;
+use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;

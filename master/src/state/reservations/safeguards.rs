@@ -5,11 +5,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use resources::id::{AgentId, OperationId, Principal, VolumeId};
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, OperationId, Principal, VolumeId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::state::agents::Agent;

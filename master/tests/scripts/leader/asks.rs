@@ -19,9 +19,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use resources::id::UpdateId;
-use resources::id::{AgentId, ExecutorId, FrameworkId, OfferId, OperationId, StreamId, TaskId};
-use resources::role::Role;
+use resources::types::id::{
+    AgentId, ExecutorId, FrameworkId, OfferId, OperationId, StreamId, TaskId, UpdateId,
+};
+use resources::types::role::Role;
 
 use master::leader::types::event::{AskId, Event};
 use master::leader::types::scheduler::{Ask, SchedulerCall, Subscribing};

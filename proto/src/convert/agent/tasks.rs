@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use resources::form::Format;
-use resources::id::{ExecutorId, FrameworkId, TaskId};
-use resources::message::{ExecutorExit, Instruction};
-use resources::opaque::Opaque;
+use resources::cluster::message::{ExecutorExit, Instruction};
+use resources::format::wire::Format;
 use resources::operation::Operation;
-use resources::role::Role;
 use resources::task::{ExecutorInfo, ExecutorName, Launch, StatusUpdate, TaskInfo, TaskReport};
+use resources::types::id::{ExecutorId, FrameworkId, TaskId};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
 
 use super::{FromMaster, id, wire};
 use crate::convert::resource::{list_from_wire, list_to_wire};

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use resources::brief;
-use resources::id::{AgentId, ExecutorId, FrameworkId, InvalidId, TaskId};
 use resources::resource::Resource;
-use resources::task_rules::{self, InvalidUse};
-use resources::value::Scalar;
+use resources::resource::value::Scalar;
+use resources::task::rules;
+use resources::task::rules::InvalidUse;
+use resources::types::id::{AgentId, ExecutorId, FrameworkId, InvalidId, TaskId};
+use resources::types::truncate;
 use thiserror::Error;
 
 use super::unsupported::{self, RunBy};
@@ -23,9 +24,9 @@ const DATA_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug, Clone, PartialEq, Error)]
 #[expect(missing_docs, reason = "the message of each variant says what it is")]
 pub enum InvalidTask {
-    #[error("Task is for agent '{}', and the offer is of agent '{offered}'", brief::text(given))]
+    #[error("Task is for agent '{}', and the offer is of agent '{offered}'", truncate::text(given))]
     OtherAgent { given: String, offered: AgentId },
-    #[error("Executor belongs to framework '{}', not to '{own}'", brief::text(given))]
+    #[error("Executor belongs to framework '{}', not to '{own}'", truncate::text(given))]
     OtherFramework { given: String, own: FrameworkId },
     #[error("Executor has an invalid ID: {0}")]
     ExecutorId(#[source] InvalidId),
@@ -39,15 +40,15 @@ pub enum InvalidTask {
     Unsupported { field: &'static str, why: &'static str },
     #[error("'{0}' must not be negative")]
     Negative(&'static str),
-    #[error("'{}' is no valid '{field}'", brief::text(value))]
+    #[error("'{}' is no valid '{field}'", truncate::text(value))]
     Value { field: &'static str, value: String },
     #[error("Task should have either CommandInfo or ExecutorInfo, and not both")]
     CommandXorExecutor,
-    #[error("Limits on '{}' are not supported", brief::text(.0))]
+    #[error("Limits on '{}' are not supported", truncate::text(.0))]
     LimitName(String),
     #[error(
         "The limit of {} on '{name}' is less than the {asked} that are asked for",
-        brief::number(*limit)
+        truncate::number(*limit)
     )]
     LimitTooSmall { name: String, limit: f64, asked: Scalar },
     #[error("'{field}' has {bytes} bytes, more than {DATA_BYTES_MAX}")]
@@ -67,7 +68,7 @@ impl AskedTask {
             return Err(InvalidTask::CommandXorExecutor);
         }
         let Some(executor) = &self.executor else {
-            task_rules::together(&self.resources)?;
+            rules::together(&self.resources)?;
             return unsupported::task(&self.message, RunBy::Agent);
         };
         match executor.kind() {
@@ -81,7 +82,7 @@ impl AskedTask {
             return Err(InvalidTask::Missing("executor.command"));
         }
         executor.check_alone(under)?;
-        task_rules::together(self.resources.iter().chain(&executor.resources))?;
+        rules::together(self.resources.iter().chain(&executor.resources))?;
         unsupported::executor(&executor.message)?;
         unsupported::task(&self.message, RunBy::Executor)
     }
@@ -98,7 +99,7 @@ impl AskedTask {
         not_negative("max_completion_time", task.max_completion_time.as_ref())?;
         task.check.as_ref().map_or(Ok(()), checks::check)?;
         task.health_check.as_ref().map_or(Ok(()), checks::health_check)?;
-        task_rules::task(&self.resources, under.role)?;
+        rules::task(&self.resources, under.role)?;
         task.command.as_ref().map_or(Ok(()), checks::command)?;
         task.container.as_ref().map_or(Ok(()), checks::container)?;
         limits(task, &self.resources)?;
@@ -121,7 +122,7 @@ impl AskedExecutor {
             return Err(InvalidTask::OtherFramework { given, own });
         }
         not_negative("shutdown_grace_period", executor.shutdown_grace_period.as_ref())?;
-        task_rules::executor(&self.resources, under.role)?;
+        rules::executor(&self.resources, under.role)?;
         executor.command.as_ref().map_or(Ok(()), checks::command)?;
         executor.container.as_ref().map_or(Ok(()), checks::container)?;
         short_data("executor.data", executor.data.as_deref())
@@ -148,7 +149,7 @@ impl AskedExecutor {
             Some(executor_info::Type::Default | executor_info::Type::Custom) => {}
         }
         self.check_alone(under)?;
-        task_rules::group_executor(&self.resources)?;
+        rules::group_executor(&self.resources)?;
         let mut names = BTreeSet::new();
         for task in tasks {
             if !names.insert(&task.task_id) {
@@ -158,7 +159,7 @@ impl AskedExecutor {
             of_group(task)?;
         }
         let all = self.resources.iter().chain(tasks.iter().flat_map(|task| &task.resources));
-        task_rules::together(all)?;
+        rules::together(all)?;
         unsupported::executor(&self.message)?;
         let run_by = if self.message.command.is_some() { RunBy::Executor } else { RunBy::Agent };
         tasks.iter().try_for_each(|task| unsupported::task(&task.message, run_by))

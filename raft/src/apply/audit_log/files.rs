@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 
 use crate::adapter::env::{Disk, File, OpenError};
 use crate::snapshot::store::Checksum;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 use sha2::{Digest as _, Sha256};
 
 use self::files::{Files, Frame};

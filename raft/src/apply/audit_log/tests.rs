@@ -1,6 +1,6 @@
 //! What is on record survives a restart, makes room for what comes, and tells when it was changed.
 
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 use tempfile::TempDir;
 
 use super::*;

@@ -7,7 +7,7 @@ use openraft::RaftLogReader;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::oneshot;
 
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 
 use super::{Cell, StateMachine, index_of};
 use crate::adapter::types::LogId;

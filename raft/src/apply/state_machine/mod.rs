@@ -14,7 +14,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 
 use crate::adapter::codec;
 use crate::adapter::env::{Environment, Executor, FatalHook};

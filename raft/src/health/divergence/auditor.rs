@@ -8,7 +8,7 @@ use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use proto::holdfast::raft as wire;
 use proto::holdfast::raft::digest_response::Result as Answer;
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proto::holdfast::raft as wire;
-use resources::id::LogIndex;
+use resources::types::id::LogIndex;
 use tokio::time::Instant;
 
 use crate::adapter::codec;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::{ProposeError, Status};
-use resources::id::{LogIndex, Term};
+use resources::types::id::{LogIndex, Term};
 
 use super::{World, name};
 use crate::checks::{self, Acknowledged, Running};

@@ -12,7 +12,7 @@ use raft::adapter::runtime::Seeded;
 use raft::{FailoverCounts, Leadership};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use resources::id::Term;
+use resources::types::id::Term;
 use turmoil::Sim;
 
 use crate::checks::{self, Acknowledged, Broken, Nodes, Watch};

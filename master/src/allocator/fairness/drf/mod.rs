@@ -10,8 +10,8 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::id::FrameworkId;
-use resources::role::Role;
+use resources::types::id::FrameworkId;
+use resources::types::role::Role;
 
 use super::share::{Share, WEIGHT_ONE};
 use crate::allocator::amounts::{Amounts, Kinds};

@@ -23,7 +23,7 @@ impl Forest {
         self.tree.client(&Role::parse(role).unwrap(), &framework_id)
     }
     fn amounts(&mut self, text: &str) -> Amounts {
-        self.kinds.quantities(&resources::quantity::Quantities::parse(text).unwrap())
+        self.kinds.quantities(&resources::resource::quantity::Quantities::parse(text).unwrap())
     }
     fn grant(&mut self, role: &str, name: &str, text: &str) {
         self.tree.settle(&self.kinds);

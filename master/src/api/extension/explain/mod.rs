@@ -12,8 +12,8 @@ use proto::mesos::v1::master::response::explain::{Check, Finding};
 use proto::mesos::v1::master::response::{Explain, Type};
 use proto::mesos::v1::master::{Response, call};
 use proto::mesos::v1::offer;
-use resources::id::AgentId;
 use resources::operation::Operation;
+use resources::types::id::AgentId;
 
 use super::agents;
 use crate::api::App;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use proto::mesos::v1;
 use proto::mesos::v1::master::response::explain::{Check, Finding as Told};
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId};
-use resources::quantity::Quantities;
-use resources::role::Role;
+use resources::resource::quantity::Quantities;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::role::Role;
 
 use super::of_agent;
 use crate::allocator::obstacle::{Bound, Finding, Measure, Obstacle, Taker};

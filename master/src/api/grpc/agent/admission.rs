@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use http::StatusCode;
-use resources::id::Principal;
-use resources::message::Registration;
+use resources::cluster::message::Registration;
+use resources::types::id::Principal;
 use tonic::Status;
 
 use crate::api::Refusals;

@@ -142,8 +142,8 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
     use proto::holdfast::agent::MasterEnvelope;
-    use resources::id::{ClusterId, Incarnation, Seq, Term};
-    use resources::message::{Fence, MasterMessage};
+    use resources::cluster::message::{Fence, MasterMessage};
+    use resources::types::id::{ClusterId, Incarnation, Seq, Term};
     use tonic::codec::Codec as _;
     use tonic::{Code, Streaming};
 

@@ -16,7 +16,7 @@ use proto::holdfast::operator::answer::Outcome as Answered;
 use proto::holdfast::operator::call::What;
 use proto::holdfast::operator::operator_service_server::{OperatorService, OperatorServiceServer};
 use proto::holdfast::operator::{Answer, Call, ExecuteRequest, ExecuteResponse};
-use resources::id::Principal;
+use resources::types::id::Principal;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;

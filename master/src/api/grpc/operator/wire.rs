@@ -11,7 +11,7 @@ use proto::convert;
 use proto::holdfast::operator::answer::Outcome as Answered;
 use proto::holdfast::operator::{Accepted, Call, Operation, Refused, TransactionAccepted};
 use proto::mesos::v1::offer;
-use resources::id::AgentId;
+use resources::types::id::AgentId;
 
 use crate::api::extension::transaction;
 use crate::api::request::error::Failure;

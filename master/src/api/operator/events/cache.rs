@@ -6,8 +6,8 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use edge::media::Media;
 use parking_lot::Mutex;
-use resources::collection::Resources;
-use resources::id::Principal;
+use resources::set::Resources;
+use resources::types::id::Principal;
 
 use super::encode;
 use crate::api::render::records;

@@ -12,11 +12,11 @@ use proto::mesos::v1::master::event::{
     OperationUpdated, QuotaUpdated, ReservationExpiring, ResourcesUpdated, Subscribed, TaskAdded,
     TaskUpdated, Type,
 };
-use resources::form::Format;
-use resources::framework::FrameworkInfo;
-use resources::id::{AgentId, OperationId};
+use resources::format::wire::Format;
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::task::framework::FrameworkInfo;
+use resources::types::id::{AgentId, OperationId};
 
 use super::cache::{Told, Vocabulary};
 use crate::api::render::unversioned::framework::Standing;

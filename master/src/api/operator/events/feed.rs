@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use parking_lot::{Mutex, RwLock};
-use resources::collection::Resources;
+use resources::set::Resources;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -1,7 +1,7 @@
 //! The last events, in a few words each: for those who look now and then instead of listening.
 //! Next: `feed.rs`.
 
-use resources::collection::Resources;
+use resources::set::Resources;
 use serde::Serialize;
 
 use super::cache::{Told, Vocabulary};

@@ -9,7 +9,7 @@ use axum::body::Bytes;
 use axum::response::Response;
 use futures::{StreamExt as _, stream};
 use http::header::CONTENT_TYPE;
-use resources::id::Term;
+use resources::types::id::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -1,9 +1,9 @@
 //! A framework as `/frameworks`, `/state` and `/state-summary` show it (spec §6.2). Its lists
 //! are made while they are written. Pure. Next: `../read.rs`.
 
-use resources::capability::FrameworkCapability;
-use resources::collection::Resources;
+use resources::cluster::capability::FrameworkCapability;
 use resources::resource::Resource;
+use resources::set::Resources;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 

@@ -8,18 +8,18 @@ mod slave;
 pub(crate) mod stored_info;
 pub(crate) mod task;
 
-use resources::collection::Resources;
-use resources::form::{Format, ResourceForm};
-use resources::id::{ClusterId, MasterId};
+use resources::format::wire::{Format, ResourceForm};
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::{ClusterId, MasterId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use serde::{Serialize, Serializer};
 
 use crate::config::Address;
 use crate::state::agents::Agent;
 
-pub(crate) use proto::convert::shown::{Amount, Summary};
+pub(crate) use proto::convert::render::{Amount, Summary};
 pub(crate) use slave::{Detail, RecoveredSlave, Slave};
 
 /// A list whose elements are made while it is written: a long one never stands in memory.

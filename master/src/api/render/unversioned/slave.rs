@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use resources::collection::Resources;
-use resources::form::ResourceForm;
-use resources::id::AgentId;
-use resources::message::{Attribute, AttributeValue};
+use resources::cluster::message::{Attribute, AttributeValue};
+use resources::format::wire::ResourceForm;
+use resources::set::Resources;
+use resources::types::id::AgentId;
 use serde::Serialize;
 
 use super::{Amount, Summary, forms, pid, seconds};

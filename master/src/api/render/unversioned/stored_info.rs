@@ -2,7 +2,7 @@
 //! as they came: nobody else looks at it. Pure. Must not know an answer's form. Next: `task.rs`.
 
 use prost::{Message as _, Name};
-use proto::convert::shown::GivenTask;
+use proto::convert::render::GivenTask;
 use proto::mesos::v1;
 use serde_json::Value;
 

@@ -1,10 +1,10 @@
 //! GET_AGENTS (spec §5.3): agents with what they have, what of it is used and what is offered.
 //! Pure. Next: `frameworks.rs`.
 
-use proto::convert::shown::{ShownAgent, ShownAgentInfo};
+use proto::convert::render::{ShownAgent, ShownAgentInfo};
 use proto::mesos::v1;
-use resources::collection::Resources;
-use resources::role::Role;
+use resources::set::Resources;
+use resources::types::role::Role;
 
 use crate::api::render::read_context::Picture;
 use crate::api::render::{unversioned, usage, version};

@@ -5,8 +5,8 @@ use proto::mesos::v1;
 use proto::mesos::v1::master::response::{
     GetExecutors, GetFrameworks, get_executors, get_frameworks,
 };
-use resources::collection::Resources;
-use resources::form::Format;
+use resources::format::wire::Format;
+use resources::set::Resources;
 
 use super::{agent_id, framework_id, time, to_wire};
 use crate::api::render::read_context::Picture;

@@ -19,10 +19,10 @@ use proto::mesos::v1::master::response::{
 use proto::mesos::v1::{
     self, Address, Flag, MasterInfo, Metric, TimeInfo, VersionInfo, master_info,
 };
-use resources::collection::Resources;
-use resources::form::Format;
-use resources::id::{AgentId, ClusterId, FrameworkId, MasterId};
-use resources::time::Timestamp;
+use resources::format::wire::Format;
+use resources::set::Resources;
+use resources::types::id::{AgentId, ClusterId, FrameworkId, MasterId};
+use resources::types::time::Timestamp;
 
 use super::read_context::Picture;
 use super::roles::Roles;

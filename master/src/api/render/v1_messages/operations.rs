@@ -4,8 +4,8 @@
 use proto::convert;
 use proto::mesos::v1::master::response::GetOperations;
 use proto::mesos::v1::{self, Operation, OperationStatus, Uuid};
-use resources::form::Format;
-use resources::id::OperationId;
+use resources::format::wire::Format;
+use resources::types::id::OperationId;
 
 use super::{agent_id, framework_id};
 use crate::api::render::read_context::Picture;

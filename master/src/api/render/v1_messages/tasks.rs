@@ -1,6 +1,6 @@
 //! A task of GET_TASKS and of events (spec §5.3). Pure. Next: `operations.rs`.
 
-use proto::convert::shown::ShownTask;
+use proto::convert::render::ShownTask;
 use proto::mesos::v1;
 
 use crate::state::frameworks::tasks::Task;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use edge::media::Media;
 use prost::Message as _;
-use proto::convert::shown::{Listed, ShownTask};
+use proto::convert::render::{Listed, ShownTask};
 use proto::json::encode_response;
 use proto::mesos::v1::master::response::{GetAgents, GetState, GetTasks};
 use proto::mesos::v1::master::{Event, Response as Message, response::Type};

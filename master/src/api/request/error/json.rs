@@ -2,7 +2,7 @@
 //! Must not decide anything. Next: `../redirect.rs`.
 
 use http::StatusCode;
-use resources::id::AgentId;
+use resources::types::id::AgentId;
 use serde::Serialize;
 
 use super::Failure;

@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use proto::convert::InvalidWire;
 use proto::json::{BinaryError, JsonError};
 use raft::MembershipError;
-use resources::id::{AgentId, OperationId};
+use resources::types::id::{AgentId, OperationId};
 
 use crate::auth::{Forbidden, Realm};
 use crate::leader::ProposeFailure;

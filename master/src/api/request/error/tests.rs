@@ -1,9 +1,9 @@
 //! The status, text and headers of every refusal, and its JSON form.
 
-use resources::id::{LogIndex, Principal, Seq, VolumeId};
-use resources::message::Retry;
+use resources::cluster::message::Retry;
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::types::id::{LogIndex, Principal, Seq, VolumeId};
+use resources::types::role::Role;
 use serde_json::{Value, json};
 
 use super::*;
@@ -25,7 +25,7 @@ fn rejected(rejection: Rejection) -> Failure {
 }
 
 fn resource(text: &str) -> Vec<Resource> {
-    let parsed = resources::parse::resources_text(text, &Role::star()).unwrap();
+    let parsed = resources::format::parse::resources_text(text, &Role::star()).unwrap();
     parsed.iter().cloned().collect()
 }
 

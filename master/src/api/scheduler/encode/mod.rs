@@ -11,7 +11,7 @@ use proto::mesos::v1::scheduler::event::{
     Error, Failure, InverseOffers, Message, Offers, Rescind, RescindInverseOffer, Subscribed, Type,
     Update, UpdateOperationStatus,
 };
-use resources::id::{AgentId, ExecutorId};
+use resources::types::id::{AgentId, ExecutorId};
 
 use crate::api::render::records;
 use crate::leader::types::scheduler::{InverseOffer, Offer, SchedulerEvent};

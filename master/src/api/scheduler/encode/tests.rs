@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use proto::convert::framework;
-use resources::id::{FrameworkId, OfferId, OperationId, TaskId, UpdateId};
-use resources::message::{AgentInfo, ExecutorExit};
-use resources::parse;
-use resources::role::Role;
+use resources::cluster::message::{AgentInfo, ExecutorExit};
+use resources::format::parse;
 use resources::task::{ExecutorName, StatusReason, StatusSource, TaskState, TaskStatus};
-use resources::time::Timestamp;
+use resources::types::id::{FrameworkId, OfferId, OperationId, TaskId, UpdateId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use serde_json::{Value, json};
 
 use super::*;
 
-fn info(capabilities: &[&str]) -> Arc<resources::framework::FrameworkInfo> {
+fn info(capabilities: &[&str]) -> Arc<resources::task::framework::FrameworkInfo> {
     let capabilities: Vec<Value> = capabilities.iter().map(|kind| json!({"type": kind})).collect();
     let wire = json!({"user": "u", "name": "n", "capabilities": capabilities});
     let wire = proto::json::decode(wire.to_string().as_bytes()).unwrap();
@@ -103,8 +103,8 @@ fn status(uuid: Option<UpdateId>) -> TaskStatus {
         at: Timestamp::from_nanos(1_500_000_000),
         unreachable_at: None,
         healthy: None,
-        data: resources::opaque::Opaque::default(),
-        wire: resources::opaque::Opaque::default(),
+        data: resources::types::raw_message::Opaque::default(),
+        wire: resources::types::raw_message::Opaque::default(),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use proto::convert::shown::unversioned::append_tasks;
+use proto::convert::render::unversioned::append_tasks;
 
 use super::{document, open_object};
 use crate::api::render::lists::Tasks;

@@ -140,7 +140,7 @@ pub(crate) async fn metrics(app: &App, incoming: &Incoming) -> Result<Response, 
 pub(crate) async fn metrics_snapshot(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
     may_read_metrics(app, incoming)?;
     if let Some(timeout) = incoming.query()?.get("timeout") {
-        resources::parse::duration(timeout).map_err(|error| {
+        resources::format::parse::duration(timeout).map_err(|error| {
             Failure::bad_request(format!("Invalid timeout '{timeout}': {error}"))
         })?;
     }

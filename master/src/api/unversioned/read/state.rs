@@ -97,7 +97,7 @@ fn head<'a>(app: &'a App, picture: &Picture<'a>) -> Head<'a> {
     Head {
         version: version::version(),
         id: unversioned::master_id(view.state.cluster_id(), app.config.id),
-        cluster_id: view.state.cluster_id().map(resources::id::ClusterId::as_str),
+        cluster_id: view.state.cluster_id().map(resources::types::id::ClusterId::as_str),
         pid: unversioned::master_pid(&app.config.advertise),
         hostname: app.config.advertise.host(),
         start_time: unversioned::seconds(view.identity.started_at),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::response::Response;
-use resources::id::{AgentId, FrameworkId};
+use resources::types::id::{AgentId, FrameworkId};
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 

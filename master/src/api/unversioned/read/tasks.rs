@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use proto::convert::shown::unversioned::append_tasks;
-use resources::time::Timestamp;
+use proto::convert::render::unversioned::append_tasks;
+use resources::types::time::Timestamp;
 
 use super::document;
 use crate::api::render::read_context::Picture;

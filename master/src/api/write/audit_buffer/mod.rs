@@ -14,9 +14,9 @@ use edge::form;
 use http::header::AUTHORIZATION;
 use http::{HeaderName, Method, StatusCode};
 use parking_lot::Mutex;
-use resources::id::{AgentId, Principal};
-use resources::text::Text;
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, Principal};
+use resources::types::shared_str::Text;
+use resources::types::time::Timestamp;
 
 use self::queue::Gathered;
 use self::warnings::Warnings;

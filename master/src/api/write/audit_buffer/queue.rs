@@ -74,8 +74,8 @@ fn is_same_caller(one: &EdgeRequest, other: &EdgeRequest) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use resources::id::Principal;
-    use resources::time::Timestamp;
+    use resources::types::id::Principal;
+    use resources::types::time::Timestamp;
 
     use super::*;
     use crate::state::command::SourceAddr;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use resources::id::Principal;
+use resources::types::id::Principal;
 use tokio::time::Instant;
 
 use crate::state::command::SourceAddr;

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use resources::id::{AgentId, OperationId, TaskId};
+use resources::types::id::{AgentId, OperationId, TaskId};
 
 /// Words that may be said between two ticks, far fewer than a stream's queue holds.
 const SLICE: usize = 1_024;

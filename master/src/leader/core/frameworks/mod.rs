@@ -15,9 +15,9 @@ mod backlog;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use resources::id::{FrameworkId, StreamId};
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::types::id::{FrameworkId, StreamId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 pub(crate) use self::backlog::{Backlog, Later};
 use crate::leader::types::event::{Action, AskId, Origin, Proposal};

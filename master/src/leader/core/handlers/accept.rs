@@ -9,8 +9,8 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-use resources::id::{AgentId, FrameworkId};
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::time::Timestamp;
 
 use super::reconciliation::{Nothing, nothing_came};
 use crate::leader::core::Core;

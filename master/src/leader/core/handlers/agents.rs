@@ -8,10 +8,10 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-use resources::id::AgentId;
-use resources::message::AgentMessage;
+use resources::cluster::message::AgentMessage;
 use resources::task::StatusUpdate;
-use resources::time::Timestamp;
+use resources::types::id::AgentId;
+use resources::types::time::Timestamp;
 
 use crate::leader::core::Core;
 use crate::leader::core::frameworks::propose;

@@ -10,9 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use resources::id::{AgentId, FrameworkId, OperationId};
-use resources::message::{Instruction, Order};
-use resources::time::Timestamp;
+use resources::cluster::message::{Instruction, Order};
+use resources::types::id::{AgentId, FrameworkId, OperationId};
+use resources::types::time::Timestamp;
 
 use crate::leader::core::Core;
 use crate::leader::types::event::{Action, WaiterId};

@@ -8,7 +8,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 
 use super::scheduler::answer;
 use crate::leader::core::Core;

@@ -8,8 +8,8 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-use resources::id::{AgentId, FrameworkId};
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::time::Timestamp;
 
 use crate::allocator::obstacle::Finding;
 use crate::leader::core::{Core, RETRY_AFTER};

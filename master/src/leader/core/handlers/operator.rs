@@ -10,7 +10,7 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 
 use crate::leader::core::{Company, Core, RETRY_AFTER};
 use crate::leader::types::event::{Action, AskId, CallId, Origin, Proposal};

@@ -9,9 +9,9 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-use resources::id::{AgentId, OperationId, TaskId};
 use resources::task::{StatusReason, TaskState, TaskStatus};
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, OperationId, TaskId};
+use resources::types::time::Timestamp;
 
 use crate::state::command::accept::Step;
 use crate::state::command::{FeedbackState, Notice, OperationStatus};

@@ -9,8 +9,8 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-use resources::id::AgentId;
-use resources::role::Role;
+use resources::types::id::AgentId;
+use resources::types::role::Role;
 
 use crate::leader::core::Core;
 use crate::leader::types::event::{Action, Origin, Proposal};

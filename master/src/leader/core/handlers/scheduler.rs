@@ -12,11 +12,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use resources::id::{AgentId, FrameworkId, OperationId, TaskId, UpdateId};
-use resources::message::Instruction;
-use resources::role::Role;
+use resources::cluster::message::Instruction;
 use resources::task::ExecutorName;
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, FrameworkId, OperationId, TaskId, UpdateId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use crate::leader::core::Core;
 use crate::leader::core::frameworks::Later;

@@ -10,8 +10,8 @@
 
 use std::collections::BTreeSet;
 
-use resources::id::{FrameworkId, StreamId, TaskId};
-use resources::time::Timestamp;
+use resources::types::id::{FrameworkId, StreamId, TaskId};
+use resources::types::time::Timestamp;
 
 use super::reconciliation;
 use crate::leader::core::frameworks::Later;

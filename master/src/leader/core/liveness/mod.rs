@@ -17,8 +17,8 @@ mod timers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use resources::id::AgentId;
-use resources::time::Timestamp;
+use resources::types::id::AgentId;
+use resources::types::time::Timestamp;
 
 use self::removal_limit::{Guard, Verdict};
 pub use self::removal_limit::{Rate, Removal, Share};

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use resources::time::Timestamp;
+use resources::types::time::Timestamp;
 
 /// A share of agents, in millionths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::id::AgentId;
-use resources::time::Timestamp;
+use resources::types::id::AgentId;
+use resources::types::time::Timestamp;
 
 /// One point in time for each of some agents.
 #[derive(Debug, Default)]

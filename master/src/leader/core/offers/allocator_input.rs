@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::capability::FrameworkCapability;
-use resources::framework::FrameworkInfo;
-use resources::id::{AgentId, FrameworkId};
+use resources::cluster::capability::FrameworkCapability;
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::task::framework::FrameworkInfo;
+use resources::types::id::{AgentId, FrameworkId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use super::Offers;
 use crate::allocator::obstacle::Finding;

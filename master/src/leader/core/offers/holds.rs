@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId, OfferId, StreamId};
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId, OfferId, StreamId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 
 use super::{Offers, given};
 use crate::allocator::agents::Given;

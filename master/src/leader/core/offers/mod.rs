@@ -20,10 +20,10 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, ClusterId, ExecutorId, FrameworkId, OfferId, Term};
 use resources::resource::Resource;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::{AgentId, ClusterId, ExecutorId, FrameworkId, OfferId, Term};
+use resources::types::time::Timestamp;
 
 pub(crate) use self::holds::{Hold, Taken, Taking};
 use crate::allocator::agents::Given;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use resources::quantity::Quantities;
-use resources::role::Role;
+use resources::resource::quantity::Quantities;
+use resources::types::role::Role;
 
 use super::Offers;
 use crate::allocator::Allocator;
@@ -87,7 +87,7 @@ impl Offers {
     /// UPDATE_WEIGHTS: all offers go, if a framework is in one of the roles or below it.
     pub(crate) fn weights_updated(&mut self, state: &State, roles: &[Role]) -> Vec<Offer> {
         for role in roles {
-            let weight = state.weight(role).map(resources::weight::Weight::millionths);
+            let weight = state.weight(role).map(resources::cluster::weight::Weight::millionths);
             self.allocator.set_weight(role, weight);
         }
         let roles: BTreeSet<&Role> = roles.iter().collect();

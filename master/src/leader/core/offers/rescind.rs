@@ -2,11 +2,11 @@
 //! not suffice for (only those that it needs, spec decision A16), and for the DESTROY of a shared
 //! volume that others were offered too. Next: `holds.rs`.
 
-use resources::collection::Resources;
-use resources::id::AgentId;
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::AgentId;
+use resources::types::time::Timestamp;
 
 use super::Offers;
 use crate::leader::types::event::CallId;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use resources::framework::FrameworkInfo;
-use resources::id::{CheckpointId, LogIndex, Seq};
-use resources::message::{AgentInfo, Registration};
-use resources::opaque::Opaque;
-use resources::parse::resources_text;
-use resources::role::Role;
+use resources::cluster::message::{AgentInfo, Registration};
+use resources::format::parse::resources_text;
+use resources::task::framework::FrameworkInfo;
+use resources::types::id::{CheckpointId, LogIndex, Seq};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
 
 use super::*;
 use crate::state::Moment;

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use resources::message::{MasterMessage, Retry};
-use resources::time::Timestamp;
+use resources::cluster::message::{MasterMessage, Retry};
+use resources::types::time::Timestamp;
 
 use crate::state::command::rejection::RegistrationRefusal;
 

@@ -9,10 +9,10 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use resources::id::{AgentId, CheckpointId, Seq};
-use resources::message::{AgentInfo, MasterMessage, Registration};
-use resources::text::Text;
-use resources::time::Timestamp;
+use resources::cluster::message::{AgentInfo, MasterMessage, Registration};
+use resources::types::id::{AgentId, CheckpointId, Seq};
+use resources::types::shared_str::Text;
+use resources::types::time::Timestamp;
 
 use super::backoff::Turn;
 use super::{Live, Sessions};

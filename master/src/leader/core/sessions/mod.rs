@@ -18,12 +18,12 @@ mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::id::{AgentId, CheckpointId, Principal, Seq};
-use resources::message::{AgentMessage, ExecutorExit, Instruction, MasterMessage, Order};
-use resources::opaque::Opaque;
+use resources::cluster::message::{AgentMessage, ExecutorExit, Instruction, MasterMessage, Order};
+use resources::containers::trie::Trie;
 use resources::task::{ExecutorName, StatusUpdate};
-use resources::time::Timestamp;
-use resources::trie::Trie;
+use resources::types::id::{AgentId, CheckpointId, Principal, Seq};
+use resources::types::raw_message::Opaque;
+use resources::types::time::Timestamp;
 
 use self::backoff::{Turn, TurnedAway};
 use self::duplicates::{Peer, Probe};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use resources::message::MasterMessage;
-use resources::time::Timestamp;
+use resources::cluster::message::MasterMessage;
+use resources::types::time::Timestamp;
 
 use super::{Live, Sessions};
 use crate::leader::types::event::{Action, SessionId};
@@ -77,8 +77,8 @@ impl Sessions {
 mod tests {
     use std::collections::BTreeMap;
 
-    use resources::id::{AgentId, Seq};
-    use resources::message::AgentMessage;
+    use resources::cluster::message::AgentMessage;
+    use resources::types::id::{AgentId, Seq};
 
     use super::*;
     use crate::leader::core::sessions::Heard;

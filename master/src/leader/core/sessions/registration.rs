@@ -3,9 +3,9 @@
 
 use std::ops::ControlFlow;
 
-use resources::id::{AgentId, Seq, Term};
-use resources::message::{Fence, MasterMessage, Order, Registration};
-use resources::time::Timestamp;
+use resources::cluster::message::{Fence, MasterMessage, Order, Registration};
+use resources::types::id::{AgentId, Seq, Term};
+use resources::types::time::Timestamp;
 
 use super::backoff::{ADMISSIONS_IN_FLIGHT_MAX, Turn};
 use super::{Live, Peer, Sessions};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::id::{AgentId, Seq};
+use resources::types::id::{AgentId, Seq};
 
 use super::Sessions;
 use crate::leader::types::event::{Action, Origin, Proposal};

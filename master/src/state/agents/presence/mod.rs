@@ -7,8 +7,8 @@ mod tasks;
 
 use std::fmt;
 
-use resources::id::AgentId;
-use resources::time::Timestamp;
+use resources::types::id::AgentId;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Agent;

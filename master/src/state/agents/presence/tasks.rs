@@ -1,9 +1,9 @@
 //! What the absence and the return of an agent mean for its tasks (spec §4.5, §7.2, §7.7). Next:
 //! `../activation.rs`.
 
-use resources::id::{AgentId, FrameworkId, TaskId};
-use resources::message::Registration;
+use resources::cluster::message::Registration;
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
+use resources::types::id::{AgentId, FrameworkId, TaskId};
 use std::collections::BTreeMap;
 
 use crate::state::command::{Effect, Notice};

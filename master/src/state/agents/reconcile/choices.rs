@@ -16,12 +16,12 @@
 use std::fmt;
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, LogIndex, OperationId, Principal, Seq};
 use resources::operation::Operation;
+use resources::resource::stack::Stack;
 use resources::resource::{Reservation, ReservationKind, Resource};
-use resources::stack::Stack;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::{AgentId, LogIndex, OperationId, Principal, Seq};
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

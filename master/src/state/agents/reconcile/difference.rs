@@ -3,9 +3,9 @@
 
 use std::fmt;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, Seq};
 use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::{AgentId, Seq};
 use serde::{Deserialize, Serialize};
 
 use crate::state::agents::{Agent, AgentStatus, Divergence, Regression};

@@ -2,8 +2,8 @@
 //! cluster, with a higher number, so an agent from an earlier one is expected to be ahead. Within
 //! one incarnation it can only be ahead if the masters have lost entries.
 
-use resources::id::{AgentId, Incarnation, Seq};
-use resources::message::Registration;
+use resources::cluster::message::Registration;
+use resources::types::id::{AgentId, Incarnation, Seq};
 
 use super::Held;
 use crate::state::State;

@@ -44,12 +44,11 @@ mod running;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::conversion::apply_checkpointed;
-use resources::digest;
-use resources::id::{AgentId, LogIndex, Seq};
-use resources::message::{AgentInfo, Outcome, Registration};
-use resources::time::Timestamp;
+use resources::cluster::message::{AgentInfo, Outcome, Registration};
+use resources::operation::conversion::apply_checkpointed;
+use resources::set::{Resources, digest};
+use resources::types::id::{AgentId, LogIndex, Seq};
+use resources::types::time::Timestamp;
 
 use super::presence::Presence;
 use super::{Agent, AgentStatus, undeclarable};

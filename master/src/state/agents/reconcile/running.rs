@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use resources::id::{AgentId, FrameworkId, Seq, TaskId};
-use resources::message::{Instruction, Registration};
+use resources::cluster::message::{Instruction, Registration};
 use resources::task::{ExecutorName, StatusReason, TaskState};
+use resources::types::id::{AgentId, FrameworkId, Seq, TaskId};
 
 use crate::state::agents::Agent;
 use crate::state::command::Effect;

@@ -9,9 +9,9 @@ mod details;
 mod refusals;
 mod subject;
 
-use resources::id::{AgentId, ClusterId, FrameworkId, LogIndex, OperationId, Seq, VolumeId};
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::types::id::{AgentId, ClusterId, FrameworkId, LogIndex, OperationId, Seq, VolumeId};
+use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

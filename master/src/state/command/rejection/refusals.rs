@@ -2,10 +2,10 @@
 //! may not have a quota, and why machines cannot go down or up. Must not know of status codes.
 //! Next: `help.rs`.
 
-use resources::id::{AgentId, ClusterId, Seq};
-use resources::machine::MachineId;
-use resources::message::Retry;
-use resources::value::Scalar;
+use resources::cluster::machine::MachineId;
+use resources::cluster::message::Retry;
+use resources::resource::value::Scalar;
+use resources::types::id::{AgentId, ClusterId, Seq};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

@@ -2,8 +2,8 @@
 //! the tasks in the way. One list of all kinds for each question, so that a new kind answers them
 //! all. Must not know of texts. Next: `help.rs`.
 
-use resources::id::AgentId;
 use resources::resource::Resource;
+use resources::types::id::AgentId;
 
 use super::{Rejection, TaskName};
 

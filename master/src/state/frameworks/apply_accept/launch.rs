@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use resources::brief;
-use resources::collection::Resources;
-use resources::id::{ExecutorId, TaskId};
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::set::Resources;
 use resources::task::{ExecutorInfo, ExecutorName, Launch, StatusReason, TaskInfo, TaskState};
+use resources::types::id::{ExecutorId, TaskId};
+use resources::types::truncate;
 
 use super::Judge;
 use crate::state::agents::Agent;
@@ -162,7 +162,7 @@ impl Judge<'_> {
         }
         let mut resources = set.iter();
         let first = resources.by_ref().take(limits::BLOCKING_OBJECTS_MAX);
-        let mut parts: Vec<String> = first.map(|it| brief::resource(it).to_string()).collect();
+        let mut parts: Vec<String> = first.map(|it| truncate::resource(it).to_string()).collect();
         parts.extend(resources.next().map(|_| "…".to_owned()));
         parts.join("; ")
     }
@@ -199,7 +199,7 @@ impl Judge<'_> {
     }
 
     /// Puts the tasks and their executor on record.
-    fn start(&mut self, launch: Launch, seq: resources::id::Seq) {
+    fn start(&mut self, launch: Launch, seq: resources::types::id::Seq) {
         let Launch { role, executor, is_executor_new, tasks, .. } = launch;
         let agent: &mut Agent = Arc::make_mut(&mut self.agent);
         let framework = Arc::make_mut(&mut self.framework);

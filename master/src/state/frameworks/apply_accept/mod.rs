@@ -10,11 +10,11 @@ mod reject;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::id::OperationId;
-use resources::opaque::Opaque;
 use resources::resource::Resource;
+use resources::set::Resources;
 use resources::task::{StatusReason, TaskState};
+use resources::types::id::OperationId;
+use resources::types::raw_message::Opaque;
 
 use super::Framework;
 use crate::state::agents::Agent;

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::id::OperationId;
 use resources::operation::Operation;
 use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::OperationId;
 
 use super::{Judge, Stamp};
 use crate::state::agents::Agent;

@@ -2,9 +2,9 @@
 //! record under the same name is answered as it stands, so that a repeat does no harm. A pure
 //! query: the leader asks it for offers that it does not know. Next: `../tasks.rs`.
 
-use resources::id::{AgentId, FrameworkId, OperationId};
 use resources::task::{StatusReason, TaskInfo, TaskState};
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, FrameworkId, OperationId};
+use resources::types::time::Timestamp;
 
 use crate::state::State;
 use crate::state::command::accept::{Accept, Step};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use resources::id::AgentId;
 use resources::task::{ExecutorName, StatusReason, TaskState};
-use resources::time::Timestamp;
+use resources::types::id::AgentId;
+use resources::types::time::Timestamp;
 
 use super::{Executor, Task, TaskName, TaskRow, said_by_master};
 use crate::state::State;

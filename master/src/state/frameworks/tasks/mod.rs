@@ -13,13 +13,13 @@ mod updates;
 use std::fmt;
 use std::time::Duration;
 
-use resources::id::{ExecutorId, FrameworkId, Seq, TaskId};
-use resources::opaque::Opaque;
-use resources::role::Role;
+use resources::containers::trie::TrieKey;
 use resources::task::{ExecutorInfo, ExecutorName, StatusReason, StatusSource};
 use resources::task::{TaskState, TaskStatus};
-use resources::time::Timestamp;
-use resources::trie::TrieKey;
+use resources::types::id::{ExecutorId, FrameworkId, Seq, TaskId};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use self::record::{Task, TaskKind, TaskRow};

@@ -11,11 +11,11 @@
 
 use std::sync::Arc;
 
-use resources::id::{AgentId, FrameworkId, Seq};
-use resources::kill_policy::is_default_executor;
-use resources::message::Instruction;
+use resources::cluster::message::Instruction;
 use resources::resource::Resource;
+use resources::task::kill_policy::is_default_executor;
 use resources::task::{ExecutorName, Launch};
+use resources::types::id::{AgentId, FrameworkId, Seq};
 
 use super::{Hold, Process, Stopping, Task, TaskName};
 use crate::state::State;

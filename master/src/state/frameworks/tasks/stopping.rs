@@ -5,14 +5,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::id::{FrameworkId, Seq, TaskId};
-use resources::message::Instruction;
+use resources::cluster::message::Instruction;
+use resources::containers::trie::{Trie, TrieKey};
 use resources::resource::Resource;
-use resources::role::Role;
+use resources::set::Resources;
 use resources::task::ExecutorName;
-use resources::time::Timestamp;
-use resources::trie::{Trie, TrieKey};
+use resources::types::id::{FrameworkId, Seq, TaskId};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::TaskName;

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use resources::id::{AgentId, FrameworkId, TaskId, UpdateId};
-use resources::message::{ExecutorExit, Instruction};
+use resources::cluster::message::{ExecutorExit, Instruction};
 use resources::operation::Operation;
 use resources::task::StatusUpdate;
+use resources::types::id::{AgentId, FrameworkId, TaskId, UpdateId};
 
 use super::{KillRequest, Process, TaskName};
 use crate::state::State;

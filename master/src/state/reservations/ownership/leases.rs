@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::id::AgentId;
-use resources::lease;
-use resources::resource::Resource;
-use resources::stable::{ReservationId, reservation_id};
-use resources::stack::Stack;
-use resources::time::Timestamp;
+use resources::resource::stable_id::{ReservationId, reservation_id};
+use resources::resource::stack::Stack;
+use resources::resource::{Resource, lease};
+use resources::set::Resources;
+use resources::types::id::AgentId;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::reclaim::Step;

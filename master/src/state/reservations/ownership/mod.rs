@@ -9,11 +9,11 @@ mod reclaim;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use resources::id::FrameworkId;
+use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
-use resources::persistent::PersistentMap;
+use resources::resource::stack::Stack;
 use resources::resource::{Reservation, Resource};
-use resources::stack::Stack;
+use resources::types::id::FrameworkId;
 
 use self::leases::Lease;
 use self::purges::{Claim, PurgeId};

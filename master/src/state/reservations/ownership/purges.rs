@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, FrameworkId, Principal, Seq};
 use resources::operation::Operation;
 use resources::resource::{Label, Resource};
-use resources::role::Role;
-use resources::time::Timestamp;
+use resources::set::Resources;
+use resources::types::id::{AgentId, FrameworkId, Principal, Seq};
+use resources::types::role::Role;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::reclaim::Step;

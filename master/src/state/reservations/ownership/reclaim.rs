@@ -5,12 +5,12 @@
 use std::slice;
 use std::time::Duration;
 
-use resources::collection::Resources;
-use resources::id::{AgentId, OperationId, Principal};
 use resources::operation::Operation;
 use resources::resource::Resource;
-use resources::stack::Stack;
-use resources::time::Timestamp;
+use resources::resource::stack::Stack;
+use resources::set::Resources;
+use resources::types::id::{AgentId, OperationId, Principal};
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Tenure;

@@ -6,12 +6,12 @@ pub(crate) mod work;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use resources::id::{AgentId, CheckpointId, LogIndex, OperationId, Principal, Seq, Term};
-use resources::message::{AgentInfo, Registration};
+use resources::cluster::message::{AgentInfo, Registration};
+use resources::containers::trie::Trie;
+use resources::format::parse;
 use resources::operation::Operation;
-use resources::parse;
-use resources::role::Role;
-use resources::trie::Trie;
+use resources::types::id::{AgentId, CheckpointId, LogIndex, OperationId, Principal, Seq, Term};
+use resources::types::role::Role;
 use serde_json::json;
 
 use super::*;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use prost::Message as _;
 use proto::mesos::v1;
-use resources::capability::FrameworkCapability;
-use resources::framework::FrameworkInfo;
-use resources::id::{ExecutorId, FrameworkId, OfferId, TaskId, UpdateId};
-use resources::opaque::Opaque;
+use resources::cluster::capability::FrameworkCapability;
+use resources::task::framework::FrameworkInfo;
 use resources::task::{ExecutorInfo, StatusSource, StatusUpdate, TaskInfo, TaskState, TaskStatus};
+use resources::types::id::{ExecutorId, FrameworkId, OfferId, TaskId, UpdateId};
+use resources::types::raw_message::Opaque;
 use serde_json::Value;
 
 use super::*;

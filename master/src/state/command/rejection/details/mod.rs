@@ -4,9 +4,9 @@
 
 mod refusals;
 
-use resources::id::{AgentId, OperationId};
 use resources::resource::Resource;
-use resources::value::Scalar;
+use resources::resource::value::Scalar;
+use resources::types::id::{AgentId, OperationId};
 
 use super::{Rejection, TaskName};
 use crate::state::command::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};

@@ -5,15 +5,15 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use resources::id::{AgentId, ExecutorId, FrameworkId, Seq, TaskId, UpdateId};
-use resources::opaque::Opaque;
 use resources::resource::Resource;
-use resources::role::Role;
-use resources::status_view::StatusView;
+use resources::task::header::head;
+use resources::task::status_view::StatusView;
 use resources::task::{StatusReason, StatusSource, TaskState, TaskStatus};
-use resources::task_head::head;
-use resources::text::Text;
-use resources::time::Timestamp;
+use resources::types::id::{AgentId, ExecutorId, FrameworkId, Seq, TaskId, UpdateId};
+use resources::types::raw_message::Opaque;
+use resources::types::role::Role;
+use resources::types::shared_str::Text;
+use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::KillRequest;

@@ -1,0 +1,143 @@
+//! What readers are shown of the messages that are kept as they came. Only a field that is there
+//! and is asked for is decoded; one that cannot be counts as absent, for it was checked when it
+//! came. Next: `resource.rs`.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use resources::task::status_view::StatusView;
+
+use crate::fields::Contents;
+use crate::mesos::v1;
+
+/// A message in wire form, from the first field on that may be shown.
+#[derive(Debug)]
+struct Stored<'a> {
+    bytes: &'a [u8],
+    /// One bit for each number under which it has a text or a message; none that is shown has a
+    /// number beyond them.
+    numbers: u32,
+}
+
+impl<'a> Stored<'a> {
+    /// Nobody asks for a number below `lowest`.
+    #[inline(always)]
+    fn of(mut bytes: &'a [u8], lowest: u32) -> Self {
+        let mut rest = Contents(bytes);
+        while rest.next().is_some_and(|(number, _)| number < lowest) {
+            bytes = rest.0;
+        }
+        let bits = Contents(bytes).map(|(number, _)| 1_u32.unbounded_shl(number));
+        Self { bytes, numbers: bits.fold(0, |all, bit| all | bit) }
+    }
+
+    #[inline(always)]
+    const fn has(&self, number: u32) -> bool {
+        self.numbers & 1 << number != 0
+    }
+
+    #[inline(always)]
+    fn content(&self, number: u32) -> Option<&'a [u8]> {
+        if self.has(number) { Contents(self.bytes).at(number) } else { None }
+    }
+
+    #[inline(always)]
+    fn message<M: Message + Default>(&self, number: u32) -> Option<M> {
+        if self.has(number) { self.decode(number) } else { None }
+    }
+
+    #[inline(never)]
+    fn decode<M: Message + Default>(&self, number: u32) -> Option<M> {
+        M::decode(self.content(number)?).ok()
+    }
+}
+
+/// A `mesos.v1.TaskInfo`.
+#[derive(Debug)]
+pub struct GivenTask<'a>(Stored<'a>);
+
+/// The part of it that is a map.
+#[derive(Message)]
+struct Limits {
+    #[prost(btree_map = "string, message", tag = "15")]
+    limits: BTreeMap<String, v1::value::Scalar>,
+}
+
+impl<'a> GivenTask<'a> {
+    const EXECUTOR: u32 = 5;
+
+    /// Of a stored message.
+    #[inline(always)]
+    #[must_use]
+    pub fn of(stored: &'a [u8]) -> Self {
+        Self(Stored::of(stored, Self::EXECUTOR))
+    }
+
+    /// Whom it says that it runs as; as its framework's user when nobody.
+    #[must_use]
+    pub fn user(&self) -> Option<&'a str> {
+        /// Of a task and of an executor alike.
+        const COMMAND: u32 = 7;
+        const USER: u32 = 5;
+        let user = |command: Option<&'a [u8]>| Contents(command?).at(USER);
+        let of_executor = || user(Contents(self.0.content(Self::EXECUTOR)?).at(COMMAND));
+        let user = user(self.0.content(COMMAND)).or_else(of_executor);
+        str::from_utf8(user?).ok()
+    }
+
+    #[inline(always)]
+    pub(super) fn health_check(&self) -> Option<v1::HealthCheck> {
+        self.0.message(8)
+    }
+    #[inline(always)]
+    pub(super) fn container(&self) -> Option<v1::ContainerInfo> {
+        self.0.message(9)
+    }
+    #[inline(always)]
+    pub(super) fn labels(&self) -> Option<v1::Labels> {
+        self.0.message(10)
+    }
+    #[inline(always)]
+    pub(super) fn discovery(&self) -> Option<v1::DiscoveryInfo> {
+        self.0.message(11)
+    }
+    #[inline(always)]
+    pub(super) fn kill_policy(&self) -> Option<v1::KillPolicy> {
+        self.0.message(12)
+    }
+    /// The most that it may use, by resource.
+    #[inline(always)]
+    pub(super) fn limits(&self) -> Option<BTreeMap<String, v1::value::Scalar>> {
+        if self.0.has(15) { Some(Limits::decode(self.0.bytes).ok()?.limits) } else { None }
+    }
+}
+
+/// A `mesos.v1.TaskStatus`.
+pub(super) struct GivenStatus<'a>(Stored<'a>);
+
+impl<'a> GivenStatus<'a> {
+    const LABELS: u32 = 12;
+
+    /// Of a status on record.
+    #[inline(always)]
+    pub(super) fn of(status: &StatusView<'a>) -> Self {
+        Self(Stored::of(status.wire, Self::LABELS))
+    }
+
+    #[inline(always)]
+    pub(super) fn labels(&self) -> Option<v1::Labels> {
+        self.0.message(Self::LABELS)
+    }
+    #[inline(always)]
+    pub(super) fn container_status(&self) -> Option<v1::ContainerStatus> {
+        self.0.message(13)
+    }
+    #[inline(always)]
+    pub(super) fn check_status(&self) -> Option<v1::CheckStatusInfo> {
+        self.0.message(15)
+    }
+    #[inline(always)]
+    pub(super) fn limitation(&self) -> Option<v1::TaskResourceLimitation> {
+        self.0.message(16)
+    }
+}

@@ -1,0 +1,5 @@
+//! Containers.
+
+pub mod persistent;
+pub(crate) mod small_list;
+pub mod trie;

@@ -1,0 +1,119 @@
+//! The tree against the map of the standard library.
+
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+
+use super::branch::Turns;
+use super::*;
+use crate::resource::identity::Key;
+
+/// Few different bytes, so that keys share beginnings and are beginnings of one another.
+fn key() -> impl Strategy<Value = Vec<u8>> {
+    prop::collection::vec(prop::sample::select(vec![0, 1, 2, 0x10, 0x12, 0xff]), 0..6)
+}
+
+fn contents(trie: &Trie<Key, u32>) -> Vec<(Vec<u8>, u32)> {
+    trie.iter().map(|(key, value)| (key.as_bytes().to_vec(), *value)).collect()
+}
+
+fn model_contents(model: &BTreeMap<Vec<u8>, u32>) -> Vec<(Vec<u8>, u32)> {
+    model.iter().map(|(key, value)| (key.clone(), *value)).collect()
+}
+
+proptest! {
+    #[test]
+    fn it_is_an_ordered_map(
+        steps in prop::collection::vec((key(), 0..5_u8, any::<u32>()), 0..80),
+        beginning in key(),
+        most in 1..12_usize,
+    ) {
+        let (mut trie, mut model) = (Trie::default(), BTreeMap::new());
+        let mut frozen = Vec::new();
+        for (bytes, what, number) in steps {
+            let key = Key::from_bytes(&bytes);
+            match what {
+                0 | 1 => {
+                    trie.insert(key, number);
+                    model.insert(bytes, number);
+                }
+                2 => {
+                    trie.remove(&key);
+                    model.remove(&bytes);
+                }
+                3 => {
+                    let (own, other) = (trie.get_mut(&key), model.get_mut(&bytes));
+                    prop_assert_eq!(&own, &other);
+                    if let (Some(own), Some(other)) = (own, other) {
+                        (*own, *other) = (number, number);
+                    }
+                }
+                _ => frozen.push((trie.clone(), model.clone())),
+            }
+        }
+        frozen.push((trie, model));
+        for (trie, model) in &frozen {
+            prop_assert_eq!(contents(trie), model_contents(model));
+            prop_assert_eq!(trie.len(), model.len());
+            let first = trie.first().map(|(key, value)| (key.as_bytes(), value));
+            prop_assert_eq!(first, model.iter().next().map(|(key, value)| (&**key, value)));
+            for (bytes, number) in model {
+                prop_assert_eq!(trie.get(&Key::from_bytes(bytes)), Some(number));
+            }
+            let expected = model.get(&beginning);
+            prop_assert_eq!(trie.get(&Key::from_bytes(&beginning)), expected);
+            let beginning_so = model.iter().filter(|(key, _)| key.starts_with(&beginning));
+            let found = trie.starting_with(&beginning).map(|(_, number)| number);
+            prop_assert!(found.eq(beginning_so.map(|(_, number)| number)));
+            let parts = trie.split(most);
+            prop_assert!(parts.iter().flatten().eq(trie));
+            for mut part in parts {
+                prop_assert!((1..=most).contains(&part.len()));
+                prop_assert_eq!(part.len(), part.iter().count());
+                // A part is a trie like any other.
+                let mut expected = BTreeMap::from_iter(contents(&part));
+                part.insert(Key::from_bytes(&beginning), 7);
+                expected.insert(beginning.clone(), 7);
+                prop_assert_eq!(contents(&part), model_contents(&expected));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_long_chain_ends_without_a_deep_stack() {
+    const DEPTH: u32 = 500_000;
+    let leaf = || Node::<Key, u32>::Leaf(Key::from_bytes(&[]), 0_u32);
+    let mut node: Node<Key, u32> = leaf();
+    for at in (0..DEPTH).rev() {
+        let (entries, children) = (node.entries() + 1, Arc::new([Some(leaf()), Some(node)]));
+        node = Node::Branch(Branch { at, turns: Turns::of(3), since: 0, entries, children });
+    }
+    let trie = Trie { root: Some(node) };
+    let clone = trie.clone();
+    drop(trie);
+    assert_eq!(clone.iter().count(), DEPTH as usize + 1);
+}
+
+#[test]
+fn numbers_stand_in_their_order() {
+    let numbers = [0, 1, 15, 16, 255, 256, 65_537, u64::MAX];
+    let mut trie = Trie::default();
+    numbers.iter().rev().for_each(|number| trie.insert(*number, number.to_string()));
+    assert!(trie.keys().eq(&numbers));
+    for number in numbers {
+        assert_eq!(trie.first(), Some((&number, &number.to_string())));
+        trie.remove(&number);
+    }
+    assert!(trie.is_empty());
+}
+
+#[test]
+fn what_is_near_begins_alike() {
+    let key = |text: &str| Key::from_bytes(text.as_bytes());
+    let mut trie = Trie::default();
+    assert_eq!(trie.near(&key("web-3")), None);
+    ["db-1", "web-1", "web-2"].into_iter().for_each(|text| trie.insert(key(text), text));
+    let near = ["db-2", "web-2", "web-3"].map(|text| trie.near(&key(text)).copied());
+    assert_eq!(near, ["db-1", "web-2", "web-1"].map(Some));
+}

@@ -1,0 +1,7 @@
+//! Format.
+
+mod downgrade;
+mod lenient;
+pub mod parse;
+mod upgrade;
+pub mod wire;

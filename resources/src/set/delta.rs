@@ -1,0 +1,184 @@
+//! What an operation does to the few entries that it touches: as they are, and as they become.
+//! Computed beside the set and put into it at the end, so that a refusal leaves it as it was.
+//! Costs what the operation is long. What the steps are is in `conversion.rs`.
+
+use std::collections::BTreeMap;
+
+use crate::operation::conversion::{Conversion, Unconvertible};
+use crate::resource::identity::{Held, Key};
+use crate::resource::sort_key::Encoder;
+use crate::resource::value::Scalar;
+use crate::resource::{DiskSource, Resource};
+use crate::set::Resources;
+
+/// Entries of a set, by key, each once.
+#[derive(Default)]
+pub(crate) struct Exchange {
+    entries: Vec<Entry>,
+}
+
+/// One entry; none where nothing is.
+pub(crate) struct Entry {
+    pub(crate) key: Key,
+    pub(crate) before: Option<Held>,
+    pub(crate) after: Option<Held>,
+}
+
+impl Entry {
+    pub(crate) fn is_unchanged(&self) -> bool {
+        match (&self.before, &self.after) {
+            (Some(before), Some(after)) => before.is_clone_of(after),
+            (None, None) => true,
+            (Some(_), None) | (None, Some(_)) => false,
+        }
+    }
+}
+
+/// What a step lacks.
+pub(crate) enum Lacking {
+    /// The first of what it consumes that is not there.
+    Missing(Box<Resource>),
+    /// All else.
+    Other(Unconvertible),
+}
+
+impl From<Unconvertible> for Lacking {
+    fn from(why: Unconvertible) -> Self {
+        Self::Other(why)
+    }
+}
+
+/// A step with the keys of what it touches.
+pub(crate) struct Step<'a> {
+    consumed: Vec<(Key, &'a Resource)>,
+    converted: Vec<(Key, &'a Resource)>,
+}
+
+impl<'a> Step<'a> {
+    pub(crate) fn all_of(conversions: &'a [Conversion]) -> Vec<Self> {
+        let mut encoder = Encoder::new();
+        let mut keyed = |list: &'a [Resource]| -> Vec<(Key, &'a Resource)> {
+            list.iter().map(|resource| (Key::made_by(&mut encoder, resource), resource)).collect()
+        };
+        let steps = conversions.iter().map(|conversion| Self {
+            consumed: keyed(&conversion.consumed),
+            converted: keyed(&conversion.converted),
+        });
+        steps.collect()
+    }
+    fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.consumed.iter().chain(&self.converted).map(|(key, _)| key)
+    }
+}
+
+impl Exchange {
+    /// The entries that the steps touch, as `held` says that they are.
+    pub(crate) fn of<'a>(steps: &[Step<'_>], held: impl Fn(&Key) -> Option<&'a Held>) -> Self {
+        let mut keys: Vec<&Key> = steps.iter().flat_map(Step::keys).collect();
+        keys.sort_unstable_by_key(|key| key.as_bytes());
+        keys.dedup();
+        let entries = keys.into_iter().map(|key| {
+            let before = held(key).cloned();
+            Entry { key: key.clone(), after: before.clone(), before }
+        });
+        Self { entries: entries.collect() }
+    }
+    pub(crate) fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    /// Takes what a step consumes and adds what it makes.
+    pub(crate) fn convert(&mut self, step: &Step<'_>) -> Result<(), Lacking> {
+        // Equal ones are taken together. What is next to nothing is taken from nothing.
+        let merged: Option<Resources> = (step.consumed.len() > 1)
+            .then(|| step.consumed.iter().map(|(_, resource)| *resource).collect());
+        match (&merged, &step.consumed[..]) {
+            (Some(merged), _) => {
+                let keyed: Vec<_> = merged.entries().map(|it| (Key::of(it.0), it)).collect();
+                let missing =
+                    keyed.iter().find(|(key, (it, count))| !self.contains(key, it, *count));
+                if let Some((_, (missing, _))) = missing {
+                    return Err(Lacking::Missing(Box::new((*missing).clone())));
+                }
+                for (key, (resource, count)) in &keyed {
+                    self.subtract(key, resource, *count);
+                }
+            }
+            (None, [(key, resource)]) if !resource.is_nothing() => {
+                if !self.contains(key, resource, 1) {
+                    return Err(Lacking::Missing(Box::new((*resource).clone())));
+                }
+                self.subtract(key, resource, 1);
+            }
+            (None, _) => {}
+        }
+        step.converted.iter().for_each(|(key, resource)| self.add(key, resource));
+        Ok(())
+    }
+
+    /// Whether no share and no copy of a destroyed volume is left.
+    pub(crate) fn destroyed(&self, step: &Step<'_>) -> Result<(), Unconvertible> {
+        let left = |(key, volume): &(Key, &Resource)| {
+            let held = self.at(key).filter(|held| held.resource.value == volume.value);
+            held.map_or(0, |held| held.count)
+        };
+        let mut shares = step.consumed.iter().map(|one| (one.1, left(one)));
+        match shares.find(|(_, shares)| *shares > 0) {
+            Some((volume, shares)) => {
+                let volume = Box::new(volume.clone());
+                Err(Unconvertible::SharesRemain { volume, shares })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Quantities stay what they were, per name and physical origin: the check before the new
+    /// value is swapped in.
+    pub(crate) fn conserved(&self) -> Result<(), Unconvertible> {
+        // Each value is the sum before and the sum after.
+        let mut sums: BTreeMap<(&str, Option<&DiskSource>), [Option<Scalar>; 2]> = BTreeMap::new();
+        for entry in &self.entries {
+            for (side, held) in [&entry.before, &entry.after].into_iter().enumerate() {
+                for resource in held.iter().flat_map(|held| held.objects()) {
+                    let of = (resource.name.as_str(), resource.disk_source());
+                    let sum = &mut sums.entry(of).or_default()[side];
+                    *sum = Some(sum.unwrap_or_default().saturating_add(resource.value.quantity()));
+                }
+            }
+        }
+        let changed = sums.iter().filter(|(_, [before, after])| before != after);
+        // What was there before is named first.
+        match changed.min_by_key(|(of, [before, _])| (before.is_none(), **of)) {
+            Some(((name, _), _)) => Err(Unconvertible::NotConserved { name: (*name).to_owned() }),
+            None => Ok(()),
+        }
+    }
+
+    fn at(&self, key: &Key) -> Option<&Held> {
+        self.entries[self.position(key)?].after.as_ref()
+    }
+    fn position(&self, key: &Key) -> Option<usize> {
+        self.entries.binary_search_by_key(&key.as_bytes(), |entry| entry.key.as_bytes()).ok()
+    }
+    fn contains(&self, key: &Key, resource: &Resource, count: u64) -> bool {
+        resource.value.is_empty()
+            || self.at(key).is_some_and(|held| held.contains(&resource.value, count))
+    }
+    fn subtract(&mut self, key: &Key, resource: &Resource, count: u64) {
+        if let Some(position) = self.position(key) {
+            let after = &mut self.entries[position].after;
+            *after = after.as_ref().and_then(|held| held.without(resource, count));
+        }
+    }
+    fn add(&mut self, key: &Key, resource: &Resource) {
+        if resource.is_nothing() {
+            return;
+        }
+        if let Some(position) = self.position(key) {
+            match &mut self.entries[position].after {
+                Some(held) => held.add(resource, 1),
+                after @ None => *after = Some(Held::new(resource, 1)),
+            }
+        }
+    }
+}
