@@ -7,26 +7,15 @@
 //! (executors, seen from the agent), `supervisor` (the process beside each executor), `session`
 //! and its `seeker` (the stream to the leader), `metrics` and `http` (what users see).
 
-mod checkpoint;
 pub mod config;
 mod core;
-mod declared;
-mod detect;
-mod disks;
 mod driver;
-mod duplicate;
-mod failpoint;
+mod exec;
 mod http;
 mod metrics;
-mod progress;
-mod reconfiguration;
-mod recovery;
-mod runner;
-#[cfg(test)]
-mod script;
 mod session;
-mod supervisor;
-mod volumes;
+mod startup;
+mod storage;
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -44,20 +33,24 @@ use tracing::{info, warn};
 
 use resources::operation::conversion::Incompatible;
 
-pub use crate::checkpoint::Storage;
+use self::exec::runner;
+use self::startup::duplicate;
+use self::startup::recovery;
+use self::storage::checkpoint;
 pub use crate::config::{Config, ConfigError, Flags};
 pub use crate::core::event::Attempt;
-pub use crate::disks::Conflict;
 pub use crate::driver::emulated::{
     Directories, Held, Home, Place, ProcessEvent, Processes, Told, emulate,
 };
 use crate::driver::{Driver, Handle, State};
-use crate::progress::Progress;
-pub use crate::reconfiguration::Difference;
-use crate::runner::Program;
+use crate::exec::runner::Program;
+pub use crate::exec::supervisor::supervise;
 use crate::session::Stop;
 pub use crate::session::{Lines, Wire};
-pub use crate::supervisor::supervise;
+pub use crate::startup::disks::Conflict;
+use crate::startup::progress::Progress;
+pub use crate::startup::reconfiguration::Difference;
+pub use crate::storage::checkpoint::Storage;
 
 /// Name of the signal for the orderly end.
 const SIGUSR1: &str = "SIGUSR1";

@@ -12,9 +12,9 @@ use resources::set::Resources;
 use resources::task::TaskState;
 
 use crate::driver::View;
-use crate::progress::Progress;
-use crate::runner::disk::Used;
-use crate::runner::process::taken;
+use crate::exec::runner::disk_usage::Used;
+use crate::exec::runner::process::taken;
+use crate::startup::progress::Progress;
 
 /// Resources whose totals are metrics.
 const TOTALS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];

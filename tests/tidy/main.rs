@@ -43,7 +43,7 @@ const PURE: [(&str, &[&str]); 5] = [
         "master/src/leader/core/mod.rs",
         &["resources", "crate::state", "crate::leader", "super", "self"],
     ),
-    ("agent/src/core.rs", &["resources", "serde", "thiserror", "crate::core", "super", "self"]),
+    ("agent/src/core/mod.rs", &["resources", "serde", "thiserror", "crate::core", "super", "self"]),
 ];
 
 /// The lints that each pure module denies in its first lines.

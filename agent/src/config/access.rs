@@ -7,7 +7,7 @@ use edge::auth::{Acls, Authenticator, Authorizer, Credentials, Required};
 use edge::flag_value;
 
 use super::{ConfigError, read_file, wrong};
-use crate::runner::token::Tokens;
+use crate::exec::runner::token::Tokens;
 
 /// Flags about those who ask over HTTP.
 #[derive(Debug, Clone, Default, Args)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::shown::Shown;
+use super::display::Shown;
 use super::tasks::TaskMemory;
 use super::tasks::event::{Run, TaskEvent, TaskWrite};
 use resources::cluster::message::{

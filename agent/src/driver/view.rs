@@ -11,8 +11,8 @@ use resources::types::id::{AgentId, FrameworkId, Seq};
 use crate::core::event::{Ended, Identity, Unavailable};
 use crate::core::tasks::CompletedTask;
 use crate::core::tasks::row::{ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow};
+use crate::exec::runner::disk_usage::Usage;
 use crate::metrics::Counters;
-use crate::runner::disk::Usage;
 
 /// The agent at one moment.
 #[derive(Debug, Clone)]

@@ -11,7 +11,7 @@ use proto::mesos::v1;
 use resources::task::ExecutorName;
 use resources::types::id::{FrameworkId, Principal};
 
-use super::{Server, plain, shapes};
+use super::{Server, plain, render};
 use crate::core::tasks::row::{ExecutorKind, FrameworkRow};
 use crate::driver::{ExecutorView, TaskView, View};
 
@@ -101,7 +101,7 @@ impl Users {
     /// Those of everything that is there, and of what ended lately.
     pub(super) fn of(view: &View) -> Self {
         let framework = |(id, row): (&FrameworkId, &FrameworkRow)| {
-            (id.clone(), shapes::framework_info(id, row).user)
+            (id.clone(), render::framework_info(id, row).user)
         };
         let command = |task: &TaskView| {
             let framework_id = task.name.framework_id.clone();
@@ -109,7 +109,7 @@ impl Users {
             Some((ExecutorName { framework_id, executor_id }, user(task)?))
         };
         let executor = |executor: &ExecutorView| {
-            Some((executor.name.clone(), shapes::executor_info(executor).command?.user?))
+            Some((executor.name.clone(), render::executor_info(executor).command?.user?))
         };
         Self {
             frameworks: view.frameworks.iter().map(framework).collect(),
@@ -140,6 +140,6 @@ impl Users {
 
 /// Whom a task says that it runs as.
 fn user(task: &TaskView) -> Option<String> {
-    let v1::TaskInfo { command, executor, .. } = shapes::stored(&task.row.info.wire);
+    let v1::TaskInfo { command, executor, .. } = render::stored(&task.row.info.wire);
     command.and_then(|command| command.user).or_else(|| executor?.command?.user)
 }

@@ -20,7 +20,7 @@ use resources::format::wire::Format;
 use resources::operation::Operation;
 use resources::types::id::{AgentId, OperationId};
 
-use super::{Server, about, access, plain, process, shapes};
+use super::{Server, access, plain, process, render, version};
 use crate::core::event::{Ended, Identity};
 use crate::driver::View;
 use crate::metrics;
@@ -127,7 +127,7 @@ fn answer(kind: Type, view: &View, server: &Server) -> Option<Response> {
             ..of(response::Type::GetHealth)
         },
         Type::GetVersion => Response {
-            get_version: Some(response::GetVersion { version_info: about::version_info() }),
+            get_version: Some(response::GetVersion { version_info: version::version_info() }),
             ..of(response::Type::GetVersion)
         },
         Type::GetMetrics => Response {
@@ -151,9 +151,9 @@ fn answer(kind: Type, view: &View, server: &Server) -> Option<Response> {
         },
         Type::GetState => Response {
             get_state: Some(response::GetState {
-                get_tasks: Some(shapes::tasks(view)),
-                get_executors: Some(shapes::executors(view)),
-                get_frameworks: Some(shapes::frameworks(view)),
+                get_tasks: Some(render::tasks(view)),
+                get_executors: Some(render::executors(view)),
+                get_frameworks: Some(render::frameworks(view)),
             }),
             ..of(response::Type::GetState)
         },
@@ -162,18 +162,18 @@ fn answer(kind: Type, view: &View, server: &Server) -> Option<Response> {
             ..of(response::Type::GetOperations)
         },
         Type::GetFrameworks => Response {
-            get_frameworks: Some(shapes::frameworks(view)),
+            get_frameworks: Some(render::frameworks(view)),
             ..of(response::Type::GetFrameworks)
         },
         Type::GetExecutors => Response {
-            get_executors: Some(shapes::executors(view)),
+            get_executors: Some(render::executors(view)),
             ..of(response::Type::GetExecutors)
         },
         Type::GetTasks => {
-            Response { get_tasks: Some(shapes::tasks(view)), ..of(response::Type::GetTasks) }
+            Response { get_tasks: Some(render::tasks(view)), ..of(response::Type::GetTasks) }
         }
         Type::GetContainers => Response {
-            get_containers: Some(shapes::containers(view)),
+            get_containers: Some(render::containers(view)),
             ..of(response::Type::GetContainers)
         },
         Type::GetResourceProviders => Response {

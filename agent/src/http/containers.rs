@@ -8,10 +8,11 @@ use resources::resource::Resource;
 use resources::set::Resources;
 use serde_json::{Value, json};
 
-use super::{frameworks, shapes};
+use super::{frameworks, render};
 use crate::core::event::VolumeKey;
 use crate::driver::{ExecutorView, View};
-use crate::runner::process::{self, Taken};
+use crate::exec::runner::process;
+use crate::exec::runner::process::Taken;
 
 /// Bytes of one MB of a resource.
 const MEGABYTE: f64 = 1_048_576.0;
@@ -23,7 +24,7 @@ pub(super) fn containers(view: &View) -> Value {
         let mut shown = entry(view, executor, &taken);
         if let Value::Object(fields) = &mut shown {
             fields.insert("container_id".to_owned(), json!(executor.row.container));
-            let status = shapes::container_status(view, executor);
+            let status = render::container_status(view, executor);
             fields
                 .insert("status".to_owned(), status.as_ref().map_or(json!({}), frameworks::shown));
         }
@@ -39,7 +40,7 @@ pub(super) fn statistics(view: &View) -> Value {
 }
 
 fn entry(view: &View, executor: &ExecutorView, taken: &BTreeMap<u32, Taken>) -> Value {
-    let info = shapes::executor_info(executor);
+    let info = render::executor_info(executor);
     json!({
         "framework_id": executor.name.framework_id.to_string(),
         "executor_id": executor.name.executor_id.to_string(),
@@ -56,7 +57,7 @@ fn of_executor(view: &View, executor: &ExecutorView, taken: &BTreeMap<u32, Taken
     let used: Resources = own.chain(tasks.flat_map(|task| &task.row.info.resources)).collect();
     let amounts = used.quantities();
     let amount = |name: &str| amounts.get(name).map_or(0.0, |amount| amount.to_f64());
-    let pid = shapes::container_status(view, executor).and_then(|status| status.executor_pid);
+    let pid = render::container_status(view, executor).and_then(|status| status.executor_pid);
     let session = pid.and_then(process::session);
     let taken = session.and_then(|session| taken.get(&session)).copied().unwrap_or_default();
     let mut statistics = json!({

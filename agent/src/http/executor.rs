@@ -27,7 +27,7 @@ use super::api::{bad, decode, not_acceptable};
 use super::plain;
 use crate::core::tasks::event::TaskEvent;
 use crate::driver::{ExecutorRefusal, Handle, Subscription};
-use crate::runner::token::{Claims, Tokens};
+use crate::exec::runner::token::{Claims, Tokens};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
 /// Largest `data` of a status (architecture §4).

@@ -8,7 +8,7 @@ use proto::json as wire_json;
 use resources::set::Resources;
 use resources::types::id::FrameworkId;
 
-use super::shapes::{executor_info, framework_info, stored, task};
+use super::render::{executor_info, framework_info, stored, task};
 use super::state::summary;
 use crate::core::tasks::row::{ExecutorKind, FrameworkRow};
 use crate::driver::{ExecutorView, TaskView, View};

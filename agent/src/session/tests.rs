@@ -23,9 +23,9 @@ use resources::types::role::Role;
 use super::*;
 use crate::driver::Driver;
 use crate::driver::emulated::{Place, emulate};
-use crate::progress::Progress;
-use crate::recovery::recover;
-use crate::tests::rig;
+use crate::startup::progress::Progress;
+use crate::startup::recovery::recover;
+use crate::tests::harness;
 
 type Replies = mpsc::Sender<Result<MasterEnvelope, Status>>;
 
@@ -162,10 +162,11 @@ impl Agent {
 
     fn start_with(masters: Vec<Address>, resources: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let mut config = rig::config(folder.path(), &["--resources", resources]);
+        let mut config = harness::config(folder.path(), &["--resources", resources]);
         config.masters = masters;
         let driver =
-            Driver::start(recover(&config, &Progress::default()).unwrap(), rig::program()).unwrap();
+            Driver::start(recover(&config, &Progress::default()).unwrap(), harness::program())
+                .unwrap();
         let (stop, stopped) = watch::channel(false);
         let handle = driver.handle();
         let session =
@@ -304,7 +305,7 @@ async fn emulated_agents_share_a_connection() {
     let mut first = Running::start(Behaviour::Lead(1)).await;
     let mut second = Running::start(Behaviour::Lead(2)).await;
     let folder = tempfile::tempdir().unwrap();
-    let mut config = rig::config(folder.path(), &["--resources", "cpus:4;mem:64;disk:64"]);
+    let mut config = harness::config(folder.path(), &["--resources", "cpus:4;mem:64;disk:64"]);
     config.masters = vec![first.address.clone()];
     let (stop, stopped) = watch::channel(false);
     let (config, lines) = (Arc::new(config), Arc::<Lines>::default());

@@ -8,12 +8,12 @@ use tokio::net::TcpListener;
 
 use resources::cluster::message::MasterMessage;
 
-use super::rig::{Agent, Kind, Mounted, Rig, config, folder, image, mount_at, unmount};
+use super::harness::{Agent, Kind, Mounted, Rig, config, folder, image, mount_at, unmount};
 use crate::RunError;
-use crate::checkpoint::Checkpoint;
 use crate::core::event::Write;
-use crate::progress::Progress;
-use crate::recovery::recover;
+use crate::startup::progress::Progress;
+use crate::startup::recovery::recover;
+use crate::storage::checkpoint::Checkpoint;
 
 #[tokio::test]
 async fn taken_port_is_one_line() {
@@ -23,7 +23,7 @@ async fn taken_port_is_one_line() {
     config.listen.port = taken.local_addr().unwrap().port();
     let error = crate::run(config).await.unwrap_err();
     assert!(matches!(error, RunError::Listen { .. }), "{error}");
-    super::rig::one_line(&error);
+    super::harness::one_line(&error);
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn disk_inside_a_volume_is_refused() {
         other.flags = vec!["--resources".to_owned(), disk(root, kind)];
         let config =
             config(rig.work_dir(), &other.flags.iter().map(String::as_str).collect::<Vec<_>>());
-        super::rig::one_line(&Agent::try_start(&config).unwrap_err())
+        super::harness::one_line(&Agent::try_start(&config).unwrap_err())
     };
     let inside = rig.directory("v1").join("disk");
     let text = refused(inside.to_str().unwrap(), "path");

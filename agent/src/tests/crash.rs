@@ -9,7 +9,7 @@ use std::path::Path;
 use resources::cluster::message::Order;
 use resources::set::Resources;
 
-use super::rig::{Agent, Kind, Mounted, Rig, folder};
+use super::harness::{Agent, Kind, Mounted, Rig, folder};
 
 /// What happens before the kills, and what is killed; each batch comes in one message.
 struct Plot {

@@ -7,8 +7,8 @@ use std::fs;
 use resources::cluster::message::Order;
 use resources::task::TaskState;
 
-use super::pilot::{Task, launch};
-use super::rig::{Agent, Kind, Rig, STARTED};
+use super::harness::{Agent, Kind, Rig, STARTED};
+use super::live_agent::{Task, launch};
 
 const TASKS: [&str; 3] = ["t1", "t2", "t3"];
 

@@ -14,7 +14,7 @@ use rand::{Rng as _, SeedableRng as _};
 use resources::cluster::message::{AgentMessage, Order};
 use resources::types::id::{AgentId, Seq};
 
-use super::rig::{Agent, Kind, Mounted, Rig, config, image};
+use super::harness::{Agent, Kind, Mounted, Rig, config, image};
 
 /// An agent `S0` with 200 MB reserved, and the volume `v1` with a file in it.
 pub(crate) fn with_volume(kind: Kind) -> Rig {
@@ -190,7 +190,7 @@ fn a08_changed_flags_are_taken_or_explained() {
     };
     let before = image(rig.work_dir());
     for less in ["cpus:4;mem:64;disk:900", "cpus:4;mem:63;disk:1000", "cpus:4;mem:64;disk:20"] {
-        let text = super::rig::one_line(&start(less).unwrap_err());
+        let text = super::harness::one_line(&start(less).unwrap_err());
         assert!(text.contains("resources was 'cpus:4; disk:1000; mem:64; "), "{text}");
         assert_eq!(image(rig.work_dir()), before, "{text}");
     }

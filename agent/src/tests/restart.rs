@@ -2,8 +2,7 @@
 
 use resources::types::id::{AgentId, Seq};
 
-use super::rig::{Agent, Rig, image, one_line};
-use super::rig::{Kind, config};
+use super::harness::{Agent, Kind, Rig, config, image, one_line};
 
 const RESOURCES: &str = "cpus:4;mem:64;disk:1000";
 

@@ -9,11 +9,12 @@ use resources::cluster::message::MasterMessage;
 use resources::resource::{Resource, VolumeMode};
 use resources::task::{StatusReason, TaskState};
 
-use super::pilot::{Pilot, Task, default_executor, executor_name, launch, sandbox, wait_for};
-use super::rig::{self, Kind, Rig};
+use super::harness;
+use super::harness::{Kind, Rig};
+use super::live_agent::{Pilot, Task, default_executor, executor_name, launch, sandbox, wait_for};
 use crate::driver::{Driver, State};
-use crate::progress::Progress;
-use crate::recovery::recover;
+use crate::startup::progress::Progress;
+use crate::startup::recovery::recover;
 
 /// No test: `rig::program` starts this program with the name of this function.
 #[test]
@@ -195,14 +196,14 @@ async fn a_killed_supervisor_takes_its_task_along() {
     let ready = sandbox(&rig, "t1").join("ready");
     wait_for(&ready).await;
     let task: u32 = fs::read_to_string(&ready).unwrap().trim().parse().unwrap();
-    let supervisor = crate::runner::process::session(task).unwrap();
+    let supervisor = crate::exec::runner::process::session(task).unwrap();
     let pid = rustix::process::Pid::from_raw(i32::try_from(supervisor).unwrap()).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
     pilot.until_state("t1", TaskState::Failed).await;
     assert_eq!(pilot.statuses.last().unwrap().status.reason, {
         Some(StatusReason::CommandExecutorFailed)
     });
-    assert!(!crate::runner::process::is_alive(task));
+    assert!(!crate::exec::runner::process::is_alive(task));
     pilot.stop().await;
 }
 
@@ -293,12 +294,12 @@ async fn a_start_for_cleaning_up_ends_what_is_left() {
     wait_for(&file).await;
     let pid: u32 = fs::read_to_string(&file).unwrap().trim().parse().unwrap();
     pilot.leave().await;
-    assert!(crate::runner::process::is_alive(pid), "it outlives its agent");
+    assert!(crate::exec::runner::process::is_alive(pid), "it outlives its agent");
     let recovered = recover(&rig.config(&["--recover", "cleanup"]), &Progress::default()).unwrap();
-    let driver = Driver::start(recovered, rig::program()).unwrap();
+    let driver = Driver::start(recovered, harness::program()).unwrap();
     let mut state = driver.handle().state();
     state.wait_for(|state| *state == State::Retired).await.unwrap();
-    assert!(!crate::runner::process::is_alive(pid));
+    assert!(!crate::exec::runner::process::is_alive(pid));
     driver.stop().await;
     // Its end is told at the next start.
     let pilot = Pilot::start(&rig, &[]).await;

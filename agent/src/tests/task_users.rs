@@ -11,8 +11,8 @@ use resources::operation::Operation;
 use resources::resource::{Resource, VolumeMode};
 use resources::task::TaskState;
 
-use super::pilot::{Pilot, Task, default_executor, launch, sandbox, wait_for};
-use super::rig::{Kind, Rig};
+use super::harness::{Kind, Rig};
+use super::live_agent::{Pilot, Task, default_executor, launch, sandbox, wait_for};
 
 fn is_root() -> bool {
     let is_root = rustix::process::geteuid().is_root();

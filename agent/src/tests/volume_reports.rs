@@ -9,7 +9,7 @@ use resources::cluster::message::{MasterMessage, Retry};
 use resources::types::id::Seq;
 
 use super::field_reports::with_volume;
-use super::rig::{Kind, Mounted, Rig, folder};
+use super::harness::{Kind, Mounted, Rig, folder};
 use crate::core::event::Event;
 
 fn plant(directory: &Path, outside: &Path) {

@@ -9,7 +9,7 @@ use resources::task::{ExecutorName, Launch, StatusReason, TaskInfo, TaskState};
 use resources::types::id::{Seq, TaskId};
 
 use super::event::{Facts, Run, Start, Tell, executor_name};
-use super::life::STATUS_UNKNOWN;
+use super::lifecycle::STATUS_UNKNOWN;
 use super::row::{ExecutorKind, ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow};
 use super::{Executor, Phase, Task, Tasks};
 use crate::core::event::VolumeKey;

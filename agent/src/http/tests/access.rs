@@ -7,8 +7,8 @@ use resources::cluster::message::MasterMessage;
 use resources::task::TaskState;
 
 use super::*;
-use crate::tests::pilot::{Pilot, Task, launch, sandbox, wait_for};
-use crate::tests::rig::{Kind, Rig};
+use crate::tests::harness::{Kind, Rig};
+use crate::tests::live_agent::{Pilot, Task, launch, sandbox, wait_for};
 
 /// `ops` looks after the agent, `eve` sees what runs as `nobody`, and others see nothing.
 const ACLS: &str = r#"{"permissive": false,

@@ -1,0 +1,206 @@
+//! What an emulated agent stands on in a simulation: a checkpoint in a file that outlives it, and
+//! volume directories that take their time. Goes on at a start where they stand, as a real agent
+//! does. Must not know when either of them fails.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use tokio::time::{Instant, sleep_until};
+
+use resources::cluster::message::{AgentInfo, Fence};
+use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::{CheckpointId, OperationId, Seq};
+
+use super::{Processes, Told};
+use crate::config::Config;
+use crate::core::Core;
+use crate::core::event::{Attempt, Event, Identity, Marker, VolumeRecord, VolumeStep, Write};
+use crate::startup::progress::Progress;
+use crate::startup::recovery;
+use crate::storage::checkpoint::{Checkpoint, Start, Storage, Stored};
+
+/// What a simulation brings along for an agent, so that everything about it follows from a seed.
+pub struct Home {
+    pub(super) seed: u64,
+    pub(super) processes: Arc<dyn Processes>,
+    checkpoint: Checkpoint,
+    stored: Stored,
+    directories: Arc<dyn Directories>,
+}
+
+impl Home {
+    /// Opens the checkpoint in `file`, or makes it there. What is left to chance follows from
+    /// `seed`.
+    ///
+    /// # Errors
+    /// When the file holds no checkpoint, or fails.
+    pub fn open(
+        seed: u64,
+        file: impl Storage,
+        directories: Arc<dyn Directories>,
+        processes: Arc<dyn Processes>,
+    ) -> Result<Self, String> {
+        let fresh = || {
+            let name = format!("{:032x}", StdRng::seed_from_u64(seed).random::<u128>());
+            CheckpointId::parse(name).expect("hexadecimal digits are an id")
+        };
+        let opened = Checkpoint::open_on(file, fresh).map_err(|failure| failure.to_string())?;
+        let (checkpoint, stored) = opened;
+        Ok(Self { seed, processes, checkpoint, stored, directories })
+    }
+}
+
+/// Volume directories that outlive their agent.
+pub trait Directories: Send + Sync + 'static {
+    /// How long the next change takes.
+    fn latency(&self) -> Duration;
+    /// Makes the directory of a volume for an order, durably, and gives its number. One that is
+    /// there stays.
+    ///
+    /// # Errors
+    /// The reason for the user; then nothing has changed.
+    fn make(&self, order: (Seq, Attempt), volume: &Resource) -> Result<u64, String>;
+    /// Takes the directory of a volume away, durably, if it is the one with this number.
+    ///
+    /// # Errors
+    /// When the machine has no power: the agent is no more.
+    fn remove(&self, volume: &Resource, number: Option<u64>) -> Result<(), String>;
+    /// Whether the volume's directory was made by an order after `seq`.
+    fn is_made_since(&self, volume: &Resource, seq: Seq) -> bool;
+    /// The number of the volume's directory, if it is there.
+    fn find(&self, volume: &Resource) -> Option<u64>;
+}
+
+/// What a checkpoint holds.
+#[derive(Debug, Clone)]
+pub struct Held {
+    /// Whose it is.
+    pub checkpoint_id: CheckpointId,
+    /// The last order carried out.
+    pub applied_seq: Seq,
+    /// The last order carried out or begun.
+    pub begun_seq: Seq,
+    /// The highest fence.
+    pub fence: Option<Fence>,
+    /// Everything the agent has.
+    pub total: Resources,
+    /// Ends of orders that no master has acknowledged.
+    pub unacknowledged: Vec<(Seq, OperationId)>,
+}
+
+impl Held {
+    /// Reads a checkpoint that no agent has open.
+    ///
+    /// # Errors
+    /// When it is none.
+    pub fn read(file: impl Storage) -> Result<Self, String> {
+        let nobody = || CheckpointId::parse("nobody").expect("letters are an id");
+        let opened = Checkpoint::open_on(file, nobody).map_err(|failure| failure.to_string())?;
+        let stored = opened.1;
+        let begun = stored.memory.intents.last().map(|order| order.seq);
+        let settled = stored.memory.settled.into_values().map(|ended| ended.settled);
+        Ok(Self {
+            checkpoint_id: stored.checkpoint_id,
+            applied_seq: stored.memory.applied_seq,
+            begun_seq: begun.unwrap_or(stored.memory.applied_seq),
+            fence: stored.memory.fence,
+            total: stored.total,
+            unacknowledged: settled.map(|end| (end.seq, end.operation_id)).collect(),
+        })
+    }
+}
+
+/// The open checkpoint, and changes of directories in work.
+pub(super) struct Ground {
+    checkpoint: Checkpoint,
+    directories: Arc<dyn Directories>,
+    /// What is asked for before another has ended goes on beside it.
+    steps: Vec<(Instant, VolumeStep)>,
+}
+
+impl Ground {
+    /// Opens what is there, or makes it: an agent that goes on.
+    pub(super) fn open(
+        home: Home,
+        info: AgentInfo,
+        config: &Config,
+    ) -> Result<(Self, Core), String> {
+        let Home { seed, checkpoint, stored, directories, .. } = home;
+        let total = recovery::lay_over(&stored, &info, Path::new("checkpoint"));
+        let total = total.map_err(|error| error.to_string())?;
+        let boot_counter = stored.boot_counter + 1;
+        let start = Start {
+            stored: &stored,
+            boot_counter,
+            boot_id: "simulated",
+            info: &info,
+            total: &total,
+            forgets_agent_id: false,
+        };
+        checkpoint.start(&start).map_err(|failure| failure.to_string())?;
+        let (checkpoint_id, mut memory) = (stored.checkpoint_id, stored.memory);
+        let is_made_since = |volume: &Resource, seq| directories.is_made_since(volume, seq);
+        recovery::forget_old_intents(is_made_since, &mut memory, &checkpoint)
+            .map_err(|error| error.to_string())?;
+        let look = |volume: &Resource, record: &VolumeRecord| match directories.find(volume) {
+            Some(number) if number == record.marker.inode => Ok(()),
+            Some(_) => Err("another directory than the one made".to_owned()),
+            None => Err("missing".to_owned()),
+        };
+        let progress = Progress::default();
+        let unavailable = recovery::find_unavailable(look, &memory, &total, &progress);
+        recovery::describe_launches(&mut memory);
+        let identity = Identity { checkpoint_id, boot_counter, info };
+        let settings = recovery::settings(config, seed);
+        let core = Core::new(identity, settings, memory, total, unavailable);
+        Ok((Self { checkpoint, directories, steps: Vec::new() }, core))
+    }
+
+    /// Makes rows durable, and says what of them the simulation wants to know.
+    pub(super) fn store(&self, writes: &[Write]) -> Result<Vec<Told>, String> {
+        self.checkpoint.commit(writes).map_err(|failure| failure.to_string())?;
+        let told = writes.iter().filter_map(|row| match row {
+            Write::Fence(fence) => Some(Told::Fenced(fence.clone())),
+            Write::Settle(ended) => Some(Told::Ended(ended.settled.clone())),
+            _ => None,
+        });
+        Ok(told.collect())
+    }
+
+    /// Begins a change of directories.
+    pub(super) fn begin(&mut self, step: VolumeStep) {
+        self.steps.push((Instant::now() + self.directories.latency(), step));
+    }
+
+    /// Waits for the end of a change; the error is the end of the agent. Loses nothing when it is
+    /// dropped.
+    pub(super) async fn done(&mut self) -> Result<Event, String> {
+        let first = self.steps.iter().enumerate().min_by_key(|(_, (at, _))| *at);
+        let Some((place, at)) = first.map(|(place, (at, _))| (place, *at)) else {
+            return std::future::pending().await;
+        };
+        sleep_until(at).await;
+        let (_, step) = self.steps.remove(place);
+        match step {
+            VolumeStep::Create { seq, volumes, attempt } => {
+                let made = volumes.iter().map(|volume| {
+                    let inode = self.directories.make((seq, attempt), volume)?;
+                    Ok(Marker::new(1, inode))
+                });
+                Ok(Event::VolumesMade(seq, made.collect()))
+            }
+            VolumeStep::Destroy { seq, volumes } => {
+                for (volume, record) in &volumes {
+                    let record =
+                        record.filter(|it| !self.directories.is_made_since(volume, it.create_seq));
+                    self.directories.remove(volume, record.map(|record| record.marker.inode))?;
+                }
+                Ok(Event::VolumesRemoved(seq))
+            }
+        }
+    }
+}

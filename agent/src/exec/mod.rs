@@ -1,0 +1,4 @@
+//! Exec.
+
+pub(crate) mod runner;
+pub(crate) mod supervisor;

@@ -1,0 +1,258 @@
+//! The shell's part of running tasks: starts supervisors, listens to them, and speaks to custom
+//! executors. Decides nothing: the core says what to do, and hears what came of it. Next:
+//! `runner/job.rs` (what supervisors are told), `runner/plan.rs` (from a framework's messages),
+//! `runner/attend.rs` (one task of the runtime per executor), `runner/gc.rs` (old sandboxes),
+//! `runner/volume.rs` (access to volumes), `runner/token.rs` (executor authentication).
+
+mod check;
+pub(crate) mod disk_usage;
+pub(crate) mod executor_stream;
+pub(crate) mod gc;
+mod monitor;
+pub(crate) mod plan;
+pub(crate) mod process;
+pub(crate) mod protocol;
+pub(crate) mod token;
+pub(super) mod volume;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::mpsc;
+use tracing::{debug, warn};
+
+use resources::resource::Resource;
+use resources::task::{ExecutorName, StatusReason, StatusSource, TaskInfo, TaskState, TaskStatus};
+use resources::types::id::{TaskId, UpdateId};
+use resources::types::raw_message::Opaque;
+use resources::types::time::Timestamp;
+
+use self::monitor::Attendant;
+use self::plan::Site;
+use self::protocol::JobOrder;
+use crate::core::Core;
+use crate::core::event::VolumeKey;
+use crate::core::tasks::event::{Run, Start, TaskEvent, Tell};
+use crate::core::tasks::row::{ExecutorKind, ExecutorRow};
+use crate::driver::Events;
+
+/// What a supervisor is started with.
+#[derive(Debug, Clone)]
+pub(crate) struct Program {
+    /// The file.
+    pub(crate) path: PathBuf,
+    /// Its arguments.
+    pub(crate) arguments: Vec<String>,
+}
+
+impl Program {
+    /// This program itself, also when its file was replaced since.
+    pub(crate) fn own() -> Self {
+        Self { path: PathBuf::from("/proc/self/exe"), arguments: vec!["supervise".to_owned()] }
+    }
+}
+
+/// Everything that runs for the agent.
+#[derive(Debug)]
+pub(crate) struct Runner {
+    runtime: Runtime,
+    events: Events,
+    program: Program,
+    site: Site,
+    executors: BTreeMap<ExecutorName, mpsc::UnboundedSender<JobOrder>>,
+    streams: BTreeMap<ExecutorName, executor_stream::Stream>,
+}
+
+impl Runner {
+    pub(crate) fn new(runtime: Runtime, events: Events, program: Program, site: Site) -> Self {
+        let (executors, streams) = (BTreeMap::new(), BTreeMap::new());
+        Self { runtime, events, program, site, executors, streams }
+    }
+
+    /// Tasks are launched under the agent's name.
+    pub(crate) fn set_agent_id(&mut self, agent_id: &str) {
+        agent_id.clone_into(&mut self.site.agent_id);
+    }
+
+    /// Does what the core says.
+    pub(crate) fn run(&mut self, run: Run, core: &Core) {
+        match run {
+            Run::Launch(start) => self.launch(*start),
+            Run::Find(name, row, heard) => {
+                let attendant = self.attendant(name, *row, heard);
+                self.runtime.spawn(attendant.find());
+            }
+            Run::Add { executor, tasks, framework, unshared } => {
+                let Some(row) = find(core, &executor).cloned() else { return };
+                let start = Start { name: executor, row, framework, tasks, unshared };
+                match plan::more_tasks(&self.site, &start) {
+                    Ok(plans) => self.order(&start.name, JobOrder::Add(plans)),
+                    Err(reason) => self.fail(&start.name, &start.tasks, &reason),
+                }
+            }
+            Run::Kill(name, task_id, grace) => {
+                self.order(&name, JobOrder::Kill { task_id: task_id.to_string(), grace });
+            }
+            Run::ShutDown(name) => self.order(&name, JobOrder::ShutDown),
+            Run::Destroy(name) => self.order(&name, JobOrder::Destroy),
+            Run::Tell(name, tell) => {
+                let tasks = match &tell {
+                    Tell::Launch(task) => std::slice::from_ref(&**task),
+                    Tell::LaunchGroup(tasks) => tasks.as_slice(),
+                    _ => &[],
+                };
+                if let Err(reason) = tasks.iter().try_for_each(|it| self.prepare(&name, it, core)) {
+                    self.fail(&name, tasks, &reason);
+                } else if let Some(stream) = self.streams.get(&name) {
+                    stream.tell(tell, &self.site);
+                }
+            }
+            // The driver's own.
+            Run::Retired => {}
+        }
+    }
+
+    /// Checks a task of a custom executor, and places its volumes in the executor's sandbox.
+    fn prepare(&self, name: &ExecutorName, task: &TaskInfo, core: &Core) -> Result<(), String> {
+        plan::check_forwarded(task)?;
+        for resource in task.resources.iter().filter(|it| it.is_persistent_volume()) {
+            let row = find(core, name).ok_or("the executor has ended")?;
+            let sandbox = self.sandbox(name, row);
+            let is_free = !resource.shared || !is_in_use(core, resource);
+            if let Some(plan) = plan::volume(&self.site, resource, &sandbox, is_free)? {
+                volume::place_in(&sandbox, &plan)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails tasks that cannot start. Their executor and its other tasks run on.
+    fn fail(&self, name: &ExecutorName, tasks: &[TaskInfo], reason: &str) {
+        warn!(executor = %name, reason, "launch failed");
+        let failures = tasks.iter().map(|task| launch_failure(name, task.task_id.clone(), reason));
+        let (events, failures) = (self.events.clone(), failures.collect::<Vec<_>>());
+        self.runtime.spawn(async move {
+            for failure in failures {
+                events.send(failure).await;
+            }
+        });
+    }
+
+    fn launch(&mut self, start: Start) {
+        if let Some(tokens) = &self.site.tokens {
+            tokens.admit(&start.name, &start.row.container);
+        }
+        self.executors.retain(|_, orders| !orders.is_closed());
+        match plan::job(&self.site, &start) {
+            Ok(job) => {
+                let attendant = self.attendant(start.name, start.row, 0);
+                self.runtime.spawn(attendant.launch(job));
+            }
+            Err(reason) => {
+                let (events, name) = (self.events.clone(), start.name);
+                self.runtime.spawn(async move {
+                    events.send(TaskEvent::LaunchFailed(name, reason)).await;
+                });
+            }
+        }
+    }
+
+    fn attendant(&mut self, name: ExecutorName, row: ExecutorRow, heard: u64) -> Attendant {
+        let (orders_tx, orders) = mpsc::unbounded_channel();
+        self.executors.insert(name.clone(), orders_tx);
+        Attendant {
+            run: plan::run_directory(&self.site.work_dir, &row.container),
+            boot_id: self.site.boot_id.clone(),
+            program: self.program.clone(),
+            endpoint: self.site.endpoint.clone(),
+            events: self.events.clone(),
+            name,
+            row,
+            heard,
+            orders,
+        }
+    }
+
+    fn order(&self, name: &ExecutorName, order: JobOrder) {
+        match self.executors.get(name) {
+            Some(orders) if orders.send(order).is_ok() => {}
+            _ => debug!(executor = %name, "the executor has ended already"),
+        }
+    }
+
+    /// A custom executor opened a stream, which takes the place of an earlier one.
+    pub(crate) fn open_stream(&mut self, name: ExecutorName, stream: executor_stream::Stream) {
+        self.streams.insert(name, stream);
+    }
+
+    /// Whether a custom executor has a stream.
+    pub(crate) fn has_stream(&self, name: &ExecutorName) -> bool {
+        self.streams.get(name).is_some_and(executor_stream::Stream::is_open)
+    }
+
+    /// Closes the streams and revokes the tokens of executors that have ended.
+    pub(crate) fn keep_streams(&mut self, is_there: impl Fn(&ExecutorName) -> bool) {
+        self.streams.retain(|name, _| is_there(name));
+        if let Some(tokens) = &self.site.tokens {
+            tokens.retain(is_there);
+        }
+    }
+
+    /// The folder of the files of this executor's runs.
+    pub(crate) fn sandbox(&self, name: &ExecutorName, row: &ExecutorRow) -> PathBuf {
+        let (framework, executor) = (name.framework_id.as_str(), name.executor_id.as_str());
+        let site = &self.site;
+        plan::runs_directory(&site.work_dir, &site.agent_id, framework, executor)
+            .join(&row.container)
+    }
+}
+
+fn find<'c>(core: &'c Core, name: &ExecutorName) -> Option<&'c ExecutorRow> {
+    core.executors().find(|(of, _)| *of == name).map(|(_, row)| row)
+}
+
+/// Whether a task that has started uses this volume.
+fn is_in_use(core: &Core, volume: &Resource) -> bool {
+    let key = VolumeKey::of(volume);
+    core.tasks().any(|(_, row, status)| {
+        status.state != TaskState::Staging
+            && !status.state.is_terminal()
+            && row.info.resources.iter().any(|used| VolumeKey::of(used) == key)
+    })
+}
+
+/// The event that fails one task of a running executor before it has started.
+fn launch_failure(executor: &ExecutorName, task_id: TaskId, reason: &str) -> TaskEvent {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let status = TaskStatus {
+        task_id,
+        state: TaskState::Failed,
+        agent_id: None,
+        executor_id: None,
+        source: StatusSource::Agent,
+        reason: Some(StatusReason::ContainerLaunchFailed),
+        message: Some(reason.to_owned()),
+        uuid: Some(UpdateId(random_uuid())),
+        at: Timestamp::default() + now,
+        unreachable_at: None,
+        healthy: None,
+        data: Opaque::default(),
+        wire: Opaque::default(),
+    };
+    TaskEvent::Updated(executor.clone(), Box::new(status))
+}
+
+/// A version 4 UUID; some clients check the version.
+fn random_uuid() -> [u8; 16] {
+    let mut bytes: [u8; 16] = rand::random();
+    bytes[6] = bytes[6] & 0x0f | 0x40;
+    bytes[8] = bytes[8] & 0x3f | 0x80;
+    bytes
+}
+
+/// Whether an executor speaks for itself.
+pub(crate) fn is_custom(row: &ExecutorRow) -> bool {
+    row.kind == ExecutorKind::Custom
+}

@@ -1,0 +1,150 @@
+//! Gives a task access to a persistent volume, and keeps other users out.
+//!
+//! Only the top directory changes, as in Mesos. It belongs to the task's user with mode 0700. A
+//! shared volume also belongs to a group of its own with mode 2770, and each task that uses it
+//! gets that group as a supplementary group, like Mesos' `--volume_gid_range`.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::ops::Range;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+use std::path::Path;
+
+use ring::digest::{SHA256, digest};
+
+use super::protocol::VolumePlan;
+
+/// Group ids of shared volumes lie above those that SSSD and systemd allocate, and below 2^31.
+const GROUPS: Range<u32> = 0x7800_0000..0x7c00_0000;
+/// For user namespaces, which usually map 65,536 ids: a gap between the ranges of systemd.
+const LOW_GROUPS: Range<u32> = 60_706..61_184;
+/// Set-group-id, and all rights for the group.
+const GROUP_ACCESS: u32 = 0o2070;
+/// All rights for the owner, none for anybody else.
+pub(crate) const PRIVATE: u32 = 0o700;
+
+/// The owner of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Owner {
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+}
+
+impl Owner {
+    /// The user of this process.
+    pub(crate) fn agent() -> Self {
+        Self { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() }
+    }
+}
+
+/// The group of a shared volume. It is derived from the path so that supervisors agree on it
+/// without coordination.
+pub(crate) fn group_of(volume: &Path) -> u32 {
+    group_under(&fs::read_to_string("/proc/self/gid_map").unwrap_or_default(), volume)
+}
+
+/// `gid_map` has one line for each range of usable ids: first id, its id outside, count.
+fn group_under(gid_map: &str, volume: &Path) -> u32 {
+    let hash = digest(&SHA256, volume.as_os_str().as_bytes());
+    let number = hash.as_ref().iter().take(4).fold(0, |sum, byte| sum << 8 | u32::from(*byte));
+    let pick = |range: Range<u32>| range.start + number % (range.end - range.start);
+    let high = pick(GROUPS);
+    let maps_it = |line: &str| {
+        let numbers: Vec<u32> = line.split_whitespace().filter_map(|it| it.parse().ok()).collect();
+        matches!(numbers[..], [first, _, count] if high >= first && high - first < count)
+    };
+    // A kernel without user namespaces has no map.
+    if gid_map.is_empty() || gid_map.lines().any(maps_it) { high } else { pick(LOW_GROUPS) }
+}
+
+/// Sets owner and mode of a directory, where they differ.
+pub(crate) fn set_access(directory: &Path, owner: Owner, mode: u32) -> io::Result<()> {
+    let found = fs::metadata(directory)?;
+    if (found.uid(), found.gid()) != (owner.uid, owner.gid) {
+        chown(directory, Some(owner.uid), Some(owner.gid))?;
+    }
+    if found.mode() & 0o7777 != mode {
+        fs::set_permissions(directory, Permissions::from_mode(mode))?;
+    }
+    Ok(())
+}
+
+/// Gives `user` access to a volume. The error is for the framework.
+pub(crate) fn hand_over(plan: &VolumePlan, user: Owner) -> Result<(), String> {
+    let source = &plan.source;
+    let found = fs::metadata(source).map_err(|error| failure(plan, "find it", &error))?;
+    let changed = match (plan.changes_owner, plan.group) {
+        (false, None) => Ok(()),
+        (true, None) => set_access(source, user, PRIVATE),
+        (true, Some(gid)) => set_access(source, Owner { gid, ..user }, PRIVATE | GROUP_ACCESS),
+        // Other tasks use it, and keep the access that they have.
+        (false, Some(gid)) => {
+            let mode = found.mode() & 0o7777 | GROUP_ACCESS;
+            set_access(source, Owner { uid: found.uid(), gid }, mode)
+        }
+    };
+    match changed {
+        // A task of the agent's own user has the agent's access already. An agent without root,
+        // or on NFS, may be unable to change more.
+        Err(error) if user.uid != Owner::agent().uid => {
+            Err(failure(plan, "change its owner or mode", &error))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Links a volume at its container path, unless something else is there.
+pub(crate) fn link(plan: &VolumePlan) -> Result<(), String> {
+    match symlink(&plan.source, &plan.target) {
+        Ok(()) => Ok(()),
+        Err(_) if fs::read_link(&plan.target).is_ok_and(|found| found == plan.source) => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(format!(
+            "volume {}: its container path '{}' exists in the sandbox already, as a fetched file \
+             or another volume; rename one of them",
+            plan.source.display(),
+            plan.target.file_name().unwrap_or_default().display()
+        )),
+        Err(error) => Err(failure(plan, "link it", &error)),
+    }
+}
+
+/// Places a volume for a task of a running custom executor, whose user owns the sandbox.
+pub(super) fn place_in(sandbox: &Path, plan: &VolumePlan) -> Result<(), String> {
+    let owner = |path: &Path| {
+        let found = fs::metadata(path).map_err(|error| failure(plan, "find its owner", &error))?;
+        Ok::<_, String>(Owner { uid: found.uid(), gid: found.gid() })
+    };
+    let user = owner(sandbox)?;
+    // A running process cannot be given the volume's group, nor a read-only mount.
+    let refusal = if plan.is_read_only {
+        "it cannot be made read-only"
+    } else if !plan.changes_owner
+        && ![Owner::agent().uid, owner(&plan.source)?.uid].contains(&user.uid)
+    {
+        "it cannot be shared with the task of another user that is using it"
+    } else {
+        return hand_over(plan, user).and_then(|()| link(plan));
+    };
+    let volume = plan.source.display();
+    Err(format!("volume {volume}: for a custom executor's task {refusal}; use a command task"))
+}
+
+fn failure(plan: &VolumePlan, act: &str, error: &io::Error) -> String {
+    format!("volume {}: cannot {act}: {error}", plan.source.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_group_of_a_volume_is_mapped_in_the_user_namespace() {
+        for (gid_map, range) in
+            [("", GROUPS), ("  0  0 4294967295\n", GROUPS), ("  0 100000 65536\n", LOW_GROUPS)]
+        {
+            let [one, other] = ["/v/1", "/v/2"].map(|path| group_under(gid_map, Path::new(path)));
+            assert!(range.contains(&one) && range.contains(&other) && one != other, "{gid_map}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! A subreaper process between the supervisor and one task of a group.
+//!
+//! A daemon that leaves its process group and loses its parent is adopted by the nearest
+//! subreaper. If that were the supervisor, nobody could tell which of its tasks the daemon belongs
+//! to. The keeper adopts the processes of one task only, and reports the task's exit status after
+//! it has killed them all.
+
+use std::io::{self, BufReader, Read, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+use std::sync::mpsc::Sender;
+use std::thread;
+
+use rustix::io::Errno;
+use rustix::process::{Signal, WaitOptions};
+
+use super::Input;
+use super::process::{Exit, clear_except, signal_group, spawn};
+use super::user::User;
+use crate::exec::runner::protocol::{JobOrder, ProcessPlan, framed, read_frame};
+
+/// The keeper's first message: the task's pid, or why it did not start. The second and last one
+/// is the wait status.
+type Started = Result<u32, String>;
+
+/// Starts a process below a keeper. Returns the pids of the process and of the keeper.
+pub(super) fn start(
+    plan: &ProcessPlan,
+    user: &User,
+    inputs: &Sender<Input>,
+) -> io::Result<(u32, u32)> {
+    let (mut ours, theirs) = UnixStream::pair()?;
+    // The same program and arguments as the supervisor. As the leader of a process group it
+    // cannot start a session, and so stays in the supervisor's.
+    let mut keeper = Command::new("/proc/self/exe")
+        .arg0("holdfast")
+        .args(std::env::args_os().skip(1))
+        .stdin(Stdio::from(OwnedFd::from(theirs)))
+        .process_group(0)
+        .spawn()?;
+    ours.write_all(&framed(&JobOrder::Keep)?)?;
+    ours.write_all(&framed(&(plan, user))?)?;
+    let mut messages = BufReader::new(ours);
+    let started: Option<Started> = read_frame(&mut messages)?;
+    let started = started.ok_or_else(|| io::Error::other("its keeper process was killed"))?;
+    let (pid, keeper_pid, inputs) =
+        (started.map_err(io::Error::other)?, keeper.id(), inputs.clone());
+    thread::Builder::new().stack_size(128 << 10).spawn(move || {
+        // Without a status the keeper was killed, and the supervisor kills the task in turn.
+        let status = read_frame(&mut messages).ok().flatten().unwrap_or(Signal::KILL.as_raw());
+        let _reaped = keeper.wait();
+        // An error means that the supervisor is ending.
+        let _ended = inputs.send(Input::Exited(Exit { pid, status }));
+    })?;
+    Ok((pid, keeper_pid))
+}
+
+/// The keeper process itself.
+pub(super) fn keep(orders: &mut impl Read, mut supervisor: UnixStream) -> io::Result<()> {
+    let (plan, user): (ProcessPlan, User) =
+        read_frame(orders)?.ok_or_else(|| io::Error::other("the supervisor sent no plan"))?;
+    let started: Started =
+        spawn(&plan, &user).map(|child| child.id()).map_err(|error| error.to_string());
+    supervisor.write_all(&framed(&started)?)?;
+    let Ok(pid) = started else { return Ok(()) };
+    let status = loop {
+        match rustix::process::wait(WaitOptions::empty()) {
+            Ok(Some((ended, status))) if ended.as_raw_pid().cast_unsigned() == pid => break status,
+            // An adopted process has ended.
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+    };
+    signal_group(pid, Signal::KILL);
+    clear_except(&[]);
+    supervisor.write_all(&framed(&status.as_raw())?)
+}

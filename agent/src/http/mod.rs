@@ -1,0 +1,295 @@
+//! The agent's HTTP server: paths, prefixes, methods. What the answers hold is in
+//! `http/state.rs`, `http/api.rs`, `http/executor.rs`, `http/containers.rs` and `http/files.rs`,
+//! for whom in `http/access.rs`, and its connections in `http/listener.rs`. Answers 503 until the
+//! agent has recovered; holds no decision.
+
+mod access;
+mod api;
+mod containers;
+mod executor;
+mod files;
+mod frameworks;
+mod listener;
+mod process;
+mod render;
+mod state;
+mod version;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use axum::body::Bytes;
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use edge::auth::Viewer;
+use edge::files::Endpoint;
+use edge::timeouts::{BODY_IS_LATE, BODY_TIME_MAX};
+use edge::verbosity::Verbosity;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::{Duration, timeout};
+
+use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::{Method, StatusCode};
+
+pub(crate) use self::api::agent_info;
+pub(crate) use self::listener::serve;
+use crate::config::Access;
+use crate::driver::{Handle, State, View};
+use crate::metrics;
+use crate::startup::progress::Progress;
+
+/// Largest body of a request.
+const BODY_BYTES_MAX: usize = 8 << 20;
+/// Both spellings of the name of the agent's process in Mesos.
+const PREFIXES: [&str; 2] = ["/slave(1)", "/slave%281%29"];
+
+/// Media type of `/metrics`.
+const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// What the server knows.
+#[derive(Debug)]
+pub(crate) struct Server {
+    /// The agent; none until it has read its checkpoint.
+    pub(crate) driver: watch::Receiver<Option<Handle>>,
+    /// Flags with their values.
+    pub(crate) flags: std::collections::BTreeMap<String, String>,
+    /// Who may do what.
+    pub(crate) access: Access,
+    /// How far the start is.
+    pub(crate) progress: Arc<Progress>,
+    /// When the process started.
+    pub(crate) started_at: SystemTime,
+    /// Where sandboxes and volumes are.
+    pub(crate) work_dir: PathBuf,
+    /// Where the log of this program is to be read.
+    pub(crate) log_file: Option<PathBuf>,
+    /// How much is logged.
+    pub(crate) verbosity: Verbosity,
+}
+
+impl Server {
+    fn uptime(&self) -> Duration {
+        self.started_at.elapsed().unwrap_or_default()
+    }
+}
+
+async fn answer(server: &Server, request: Request) -> Response {
+    let (parts, body) = request.into_parts();
+    let path = route(parts.uri.path());
+    let principal = match access::authenticate(server, path, &parts.headers).await {
+        Ok(principal) => principal,
+        Err(refusal) => return *refusal,
+    };
+    let viewer = Viewer::new(&server.access.authorizer, principal.as_ref());
+    if !access::may_read(path, &viewer) {
+        return access::forbidden("This is");
+    }
+    let body = match timeout(BODY_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
+        Ok(Ok(body)) => body,
+        Ok(Err(_)) => return plain(StatusCode::PAYLOAD_TOO_LARGE, "body is larger than 8 MiB"),
+        Err(_) => return api::bad(BODY_IS_LATE),
+    };
+    let response = match path {
+        "/health" => match is_ready(server) {
+            true => StatusCode::OK.into_response(),
+            // It lives; a start that hangs says where.
+            false => plain(StatusCode::OK, server.progress.to_string()),
+        },
+        "/version" => json_answer(&version::version()),
+        "/flags" => json_answer(&json!({ "flags": server.flags })),
+        "/metrics" => {
+            let view = ready(server).await;
+            let text = metrics::prometheus(server.uptime(), &server.progress, view.as_ref());
+            ([(CONTENT_TYPE, PROMETHEUS)], text).into_response()
+        }
+        "/metrics/snapshot" => metrics_snapshot(server, parts.uri.query()).await,
+        "/state" => match ready(server).await {
+            Some(view) => json_answer(&state::state(view, server, &viewer)),
+            None => recovering(),
+        },
+        "/containers" => match ready(server).await {
+            Some(view) => of_containers(access::seen(view, &viewer), containers::containers).await,
+            None => recovering(),
+        },
+        "/monitor/statistics" => match ready(server).await {
+            Some(view) => of_containers(view, containers::statistics).await,
+            None => recovering(),
+        },
+        "/logging/toggle" => process::toggle(server, parts.uri.query(), &viewer),
+        "/files/browse" => files::answer(server, Endpoint::Browse, &parts.uri, &viewer).await,
+        "/files/debug" => files::answer(server, Endpoint::Debug, &parts.uri, &viewer).await,
+        "/files/read" => files::answer(server, Endpoint::Read, &parts.uri, &viewer).await,
+        "/files/download" => files::answer(server, Endpoint::Download, &parts.uri, &viewer).await,
+        // Not wrapped for `jsonp`: a stream has no end.
+        "/api/v1/executor" => return v1_executor(server, &parts, &body).await,
+        "/api/v1" => v1(server, &parts, &body, &viewer).await,
+        _ => StatusCode::NOT_FOUND.into_response(),
+    };
+    jsonp(parts.uri.query(), response).await
+}
+
+/// No metric takes time, so that `timeout` is only checked.
+async fn metrics_snapshot(server: &Server, query: Option<&str>) -> Response {
+    let query = edge::form::parse(query.unwrap_or_default()).unwrap_or_default();
+    if let Some(timeout) = query.get("timeout")
+        && let Err(error) = resources::format::parse::duration(timeout)
+    {
+        return plain(StatusCode::BAD_REQUEST, format!("Invalid timeout '{timeout}': {error}"));
+    }
+    let view = ready(server).await;
+    json_answer(&Value::Object(metrics::snapshot(server.uptime(), &server.progress, view.as_ref())))
+}
+
+/// What runs here, looked up where it may take a while.
+async fn of_containers(view: View, look: fn(&View) -> Value) -> Response {
+    match tokio::task::spawn_blocking(move || look(&view)).await {
+        Ok(found) => json_answer(&found),
+        Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    }
+}
+
+async fn v1_executor(
+    server: &Server,
+    parts: &axum::http::request::Parts,
+    body: &Bytes,
+) -> Response {
+    match recovered(server) {
+        None => recovering(),
+        Some(_) if parts.method != Method::POST => not_post(&parts.method),
+        Some(driver) => {
+            let tokens = server.access.executor_tokens.as_deref();
+            executor::call(&parts.headers, body, &driver, tokens).await
+        }
+    }
+}
+
+fn not_post(method: &Method) -> Response {
+    let text = format!("Expecting one of {{ 'POST' }}, but received '{method}'.");
+    let text = format!("405 Method Not Allowed. {text}");
+    (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "POST")], text).into_response()
+}
+
+async fn v1(
+    server: &Server,
+    parts: &axum::http::request::Parts,
+    body: &Bytes,
+    viewer: &Viewer<'_>,
+) -> Response {
+    let Some(view) = ready(server).await else { return recovering() };
+    if parts.method != Method::POST {
+        return not_post(&parts.method);
+    }
+    api::call(parts, body, view, server, viewer).await
+}
+
+/// The longest known path that the request's path begins with, as libprocess routes: in whole
+/// segments, with or without the name of the process.
+fn route(path: &str) -> &'static str {
+    const KNOWN: [&str; 15] = [
+        "/api/v1/executor",
+        "/api/v1",
+        "/containers",
+        "/files/browse",
+        "/files/debug",
+        "/files/download",
+        "/files/read",
+        "/flags",
+        "/health",
+        "/logging/toggle",
+        "/metrics",
+        "/metrics/snapshot",
+        "/monitor/statistics",
+        "/state",
+        "/version",
+    ];
+    let stripped = PREFIXES.iter().find_map(|prefix| path.strip_prefix(prefix));
+    let path = stripped.filter(|rest| rest.starts_with('/')).unwrap_or(path);
+    let begins = |known: &&str| {
+        path.strip_prefix(*known).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    KNOWN.into_iter().filter(begins).max_by_key(|known| known.len()).unwrap_or_default()
+}
+
+async fn ready(server: &Server) -> Option<View> {
+    let driver = recovered(server)?;
+    driver.view().await
+}
+
+fn is_ready(server: &Server) -> bool {
+    recovered(server).is_some()
+}
+
+/// The agent, once it has recovered.
+fn recovered(server: &Server) -> Option<Handle> {
+    let driver = server.driver.borrow().clone()?;
+    let is_recovering = *driver.state().borrow() == State::Recovering;
+    (!is_recovering).then_some(driver)
+}
+
+fn recovering() -> Response {
+    let text = "Agent has not finished recovery";
+    (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "1")], text).into_response()
+}
+
+fn plain(status: StatusCode, text: impl Into<String>) -> Response {
+    (status, text.into()).into_response()
+}
+
+fn json_answer(value: &Value) -> Response {
+    ([(CONTENT_TYPE, "application/json")], value.to_string()).into_response()
+}
+
+/// Wraps a JSON answer for `?jsonp=fn`, as Mesos does.
+async fn jsonp(query: Option<&str>, response: Response) -> Response {
+    let name = query.and_then(|q| q.split('&').find_map(|pair| pair.strip_prefix("jsonp=")));
+    let is_json = response.headers().get(CONTENT_TYPE).is_some_and(|t| t == "application/json");
+    let is_name = |name: &&str| {
+        !name.is_empty()
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '$'))
+    };
+    let (Some(name), true) = (name.filter(is_name), is_json) else { return response };
+    let body = match axum::body::to_bytes(response.into_body(), usize::MAX).await {
+        Ok(body) => String::from_utf8_lossy(&body).into_owned(),
+        Err(error) => return plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    };
+    ([(CONTENT_TYPE, "text/javascript")], format!("{name}({body});")).into_response()
+}
+
+/// The server without sockets, for the tests of the agent as a whole.
+#[cfg(test)]
+pub(crate) mod testing {
+    use axum::body::Body;
+
+    use super::*;
+
+    fn server(driver: &Handle) -> Server {
+        let (_sender, driver) = watch::channel(Some(driver.clone()));
+        let flags = std::collections::BTreeMap::new();
+        Server {
+            driver,
+            flags,
+            access: Access::default(),
+            progress: Arc::default(),
+            started_at: SystemTime::now(),
+            work_dir: PathBuf::new(),
+            log_file: None,
+            verbosity: Verbosity::default(),
+        }
+    }
+
+    pub(crate) async fn answer(driver: &Handle, request: Request) -> Response {
+        super::answer(&server(driver), request).await
+    }
+
+    pub(crate) async fn get(driver: &Handle, path: &str) -> Value {
+        let request = Request::get(path).body(Body::empty()).unwrap();
+        let response = answer(driver, request).await;
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+        serde_json::from_slice(&body).unwrap()
+    }
+}
+
+#[cfg(test)]
+mod tests;

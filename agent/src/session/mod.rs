@@ -1,0 +1,281 @@
+//! Keeps one stream to the leading master: finds it, registers, and looks again when the stream
+//! ends, a ping is late, or the core gives it up. Decides nothing about orders. Next: `http.rs`.
+//!
+//! One WARN per outage that lasts, one INFO when it is over. Whom to ask and when is in
+//! `session/seeker.rs`, on which connection in `session/lines.rs`. The core hears of a stream
+//! only once a leading master has opened it, so that a search costs the agent no registration.
+
+mod foreign_masters;
+mod leader_finder;
+mod pool;
+
+use std::error::Error as _;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use thiserror::Error;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Status, Streaming};
+use tracing::debug;
+
+use proto::convert::agent as convert;
+use proto::holdfast::agent::agent_service_client::AgentServiceClient;
+use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
+use resources::cluster::message::{MasterMessage, Retry};
+use resources::types::id::Term;
+
+use self::leader_finder::{End, Patience, Seeker};
+pub use self::pool::{Lines, Wire};
+use crate::config::{Address, Config};
+use crate::core::event::Pause;
+use crate::driver::{Handle, Signal, Stream, StreamId};
+
+/// Messages to a master that may wait.
+const OUTBOX_MAX: usize = 1_024;
+/// Largest message, both ways.
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// From the open stream to the master's answer to the registration.
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pings that may be late before the agent looks for another master.
+const SILENT_INTERVALS: u32 = 2;
+
+/// Why the agent may not go on.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub(crate) enum Stop {
+    /// No master will accept it as it is configured.
+    #[error("{0}")]
+    Refused(String),
+    /// Another agent runs on a copy of its work directory.
+    #[error("{0}")]
+    Duplicate(String),
+}
+
+/// Ends only when the agent must exit, with the reason, or when `stop` turns true. Pauses and the
+/// first master follow from `seed`.
+pub(crate) async fn run(
+    config: &Config,
+    lines: &Lines,
+    seed: u64,
+    driver: Handle,
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), Stop> {
+    let mut seeker = Seeker::new(config.masters.clone(), seed);
+    let header = authorization(config);
+    let mut streams = 0;
+    loop {
+        streams += 1;
+        seeker.learn(&driver.masters());
+        let target = seeker.target();
+        let id = StreamId(streams);
+        let attempt = Attempt { driver: &driver, lines, header: header.as_ref(), id };
+        let end = tokio::select! {
+            end = attempt.run(&target, &mut seeker) => end,
+            () = stopped(&mut stop) => {
+                driver.closed(StreamId(streams)).await;
+                return Ok(());
+            }
+        };
+        driver.closed(StreamId(streams)).await;
+        let pause = seeker.next(&target, end, Instant::now())?;
+        tokio::select! {
+            () = tokio::time::sleep(pause) => {}
+            () = stopped(&mut stop) => return Ok(()),
+        }
+    }
+}
+
+/// Returns when the agent stops, also when nobody is left to say so.
+async fn stopped(stop: &mut watch::Receiver<bool>) {
+    // An error means that the sender is gone, which is the end too.
+    let _gone = stop.wait_for(|is_stopped| *is_stopped).await;
+}
+
+fn authorization(config: &Config) -> Option<MetadataValue<Ascii>> {
+    let header = config.credential.as_ref()?.header();
+    let mut value = MetadataValue::try_from(header).expect("base64 is ASCII");
+    value.set_sensitive(true);
+    Some(value)
+}
+
+/// One connection to one master.
+struct Attempt<'a> {
+    driver: &'a Handle,
+    lines: &'a Lines,
+    header: Option<&'a MetadataValue<Ascii>>,
+    id: StreamId,
+}
+
+impl Attempt<'_> {
+    async fn run(&self, target: &Address, seeker: &mut Seeker) -> End {
+        let patience = seeker.patience();
+        let line = match self.lines.get(target, patience).await {
+            Ok(line) => line,
+            Err(end) => return end,
+        };
+        let end = self.hold(line.channel.clone(), patience, target, seeker).await;
+        // Who was turned away comes back to the same master.
+        if !matches!(end, End::TurnedAway(..)) {
+            self.lines.give_up(target, &line).await;
+        }
+        end
+    }
+
+    /// A session on a connection.
+    async fn hold(
+        &self,
+        channel: Channel,
+        patience: Patience,
+        target: &Address,
+        seeker: &mut Seeker,
+    ) -> End {
+        let (outbox, outbox_rx) = mpsc::channel(OUTBOX_MAX);
+        let outgoing = ReceiverStream::new(outbox_rx).map(|message| AgentEnvelope::from(&message));
+        let mut request = Request::new(outgoing);
+        if let Some(header) = self.header {
+            request.metadata_mut().insert("authorization", header.clone());
+        }
+        let mut client = AgentServiceClient::new(channel)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let incoming = match timeout(patience.answer, client.session(request)).await {
+            Err(_) => return End::Unanswered,
+            Ok(Err(status)) => return ended(&status),
+            Ok(Ok(response)) => {
+                seeker.offered(turn(response.metadata()));
+                response.into_inner()
+            }
+        };
+        let (signals, signals_rx) = mpsc::unbounded_channel();
+        self.driver.opened(Stream { id: self.id, outbox, signals }).await;
+        self.attend(incoming, signals_rx, target, seeker).await
+    }
+
+    /// Passes messages on until the stream is lost. Every arm is cancel-safe: the stream and the
+    /// channel lose nothing when another arm is first.
+    async fn attend(
+        &self,
+        mut incoming: Streaming<MasterEnvelope>,
+        mut signals: mpsc::UnboundedReceiver<Signal>,
+        target: &Address,
+        seeker: &mut Seeker,
+    ) -> End {
+        // None until the agent is registered.
+        let mut silence_max = None;
+        let deadline_after = |most: Option<_>| Instant::now() + most.unwrap_or(WELCOME_TIMEOUT);
+        let mut deadline = deadline_after(silence_max);
+        // The stream ends right behind a refusal or a farewell, sooner than the core has heard it.
+        let mut has_said_all = false;
+        let mut term = Term::default();
+        loop {
+            tokio::select! {
+                biased;
+                signal = signals.recv() => match signal {
+                    Some(Signal::Registered { agent_id, ping_interval }) => {
+                        silence_max = Some(ping_interval.saturating_mul(SILENT_INTERVALS));
+                        deadline = deadline_after(silence_max);
+                        seeker.registered(target, agent_id.as_str(), term);
+                    }
+                    Some(Signal::Close { reason, pause: Pause::Short }) => {
+                        return End::Lost(reason);
+                    }
+                    Some(Signal::Close { reason, pause: Pause::Long }) => {
+                        return End::Refused(reason);
+                    }
+                    Some(Signal::Close { reason, pause: Pause::Told(wait) }) => {
+                        return End::TurnedAway(reason, wait);
+                    }
+                    Some(Signal::Close { reason, pause: Pause::Foreign }) => {
+                        return End::Foreign(reason);
+                    }
+                    None => return End::Lost("another session took its place".to_owned()),
+                },
+                envelope = incoming.next(), if !has_said_all => {
+                    let envelope = match envelope {
+                        Some(Ok(envelope)) => envelope,
+                        Some(Err(status)) => return ended(&status),
+                        None => return End::Lost("the master ended the session".to_owned()),
+                    };
+                    match convert::master_from_wire(envelope) {
+                        Ok((_, MasterMessage::Refused { reason, retry: Retry::Duplicate, .. })) => {
+                            return End::Duplicate(reason);
+                        }
+                        Ok((fence, message)) => {
+                            if matches!(message, MasterMessage::Ping | MasterMessage::Masters(_)) {
+                                deadline = deadline_after(silence_max);
+                            }
+                            (term, has_said_all) = (fence.term, is_last(&message));
+                            self.driver.received(self.id, fence, message).await;
+                        }
+                        Err(error) => return End::Lost(error.to_string()),
+                    }
+                }
+                () = tokio::time::sleep_until(deadline) => {
+                    let silent = |time| End::Lost(format!("no ping for {time:?}"));
+                    return silence_max.map_or(End::Unanswered, silent);
+                }
+            }
+        }
+    }
+}
+
+/// Whether a master ends the stream after it.
+const fn is_last(message: &MasterMessage) -> bool {
+    matches!(message, MasterMessage::Refused { .. } | MasterMessage::Unregistered)
+}
+
+/// How long a master wants this agent to let others pass, should the session be lost.
+fn turn(metadata: &MetadataMap) -> Duration {
+    let told = metadata.get("holdfast-return-after-ms");
+    Duration::from_millis(told.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0))
+}
+
+/// What a gRPC status says about the master.
+fn ended(status: &Status) -> End {
+    if let Some(reason) = status.source().and_then(tls::reason) {
+        return End::Refused(reason);
+    }
+    match status.code() {
+        Code::Unauthenticated => End::WrongSecret(status.message().to_owned()),
+        Code::PermissionDenied | Code::FailedPrecondition | Code::InvalidArgument => {
+            End::Refused(status.message().to_owned())
+        }
+        Code::Unavailable => {
+            let leader = status.metadata().get("holdfast-leader");
+            let leader = leader.and_then(|value| value.to_str().ok()?.parse().ok());
+            match leader {
+                Some(leader) => End::NotLeading(leader),
+                None => End::Lost(lost(status)),
+            }
+        }
+        _ => End::Lost(lost(status)),
+    }
+}
+
+/// Why a stream ended, in words. What the library says of a line that broke is no help to anybody
+/// who does not know its inside.
+fn lost(status: &Status) -> String {
+    if status.source().is_some() {
+        debug!(code = ?status.code(), message = status.message(), "the stream broke off");
+        return "the connection broke off".to_owned();
+    }
+    match status.code() {
+        Code::Unavailable => status.message().to_owned(),
+        code => format!("{code:?}: {}", status.message()),
+    }
+}
+
+/// The cause that an operator can act on, such as "connection refused".
+fn deepest(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut error = error;
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,287 @@
+//! Builds the agent's core from its checkpoint at a start: lays the checkpointed resources over
+//! the declared ones, and looks whether each volume is where it was. What may change between
+//! two starts is in `reconfiguration.rs`. Next: `driver.rs`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use rand::Rng as _;
+use tracing::{error, info, warn};
+
+use resources::cluster::message::{AgentInfo, Fence, Order};
+use resources::operation::Operation;
+use resources::operation::conversion::apply_checkpointed;
+use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::{CheckpointId, ClusterId, Incarnation, Seq, Term};
+
+use crate::RunError;
+use crate::config::Config;
+use crate::core::Core;
+use crate::core::event::{Identity, Memory, Unavailable, VolumeKey, VolumeRecord, Write};
+use crate::core::tasks::event::Settings;
+use crate::exec::runner::plan;
+use crate::exec::runner::plan::Site;
+use crate::startup::progress::Progress;
+use crate::startup::{detect, disks, duplicate, reconfiguration};
+use crate::storage::checkpoint;
+use crate::storage::checkpoint::{Checkpoint, Start, Stored};
+use crate::storage::volumes::Volumes;
+
+/// Level of compatibility with Mesos that agents announce.
+pub(crate) const MESOS_VERSION: &str = "1.11.0";
+
+/// An agent ready to be driven.
+#[derive(Debug)]
+pub(crate) struct Recovered {
+    /// Its state.
+    pub(crate) core: Core,
+    /// Its durable memory.
+    pub(crate) checkpoint: Checkpoint,
+    /// Its directories.
+    pub(crate) volumes: Volumes,
+    /// What executors are started with.
+    pub(crate) site: Site,
+    /// Age at which finished sandboxes are removed.
+    pub(crate) gc_delay: Duration,
+}
+
+/// A random name of 128 bits.
+pub(crate) fn random_hex() -> String {
+    format!("{:032x}", rand::rng().random::<u128>())
+}
+
+/// Opens the work directory and goes on where it stands. Nothing is written before every check
+/// has passed: a refused start leaves the work directory as it was.
+pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered, RunError> {
+    let work_dir = &config.work_dir;
+    std::fs::create_dir_all(work_dir).map_err(|source| RunError::io(work_dir, source))?;
+    let work_dir = &work_dir.canonicalize().map_err(|source| RunError::io(work_dir, source))?;
+    duplicate::check(work_dir)?;
+    let stored = match Checkpoint::look(work_dir)? {
+        Some(stored) => stored,
+        None => {
+            Stored::fresh(CheckpointId::parse(random_hex()).expect("hexadecimal digits are an id"))
+        }
+    };
+    progress.expect(stored.memory.volumes.len());
+    progress.step();
+    let last = stored.last_start.as_ref().map(|(_, info)| info);
+    let known = last.map_or(&[][..], |info| &info.resources);
+    let declared = detect::resources(config, known)?;
+    let unmounted = disks::check(work_dir, &declared, known)?;
+    let info = AgentInfo {
+        hostname: config.hostname.clone(),
+        host: config.advertise.host.clone(),
+        port: config.advertise.port,
+        version: MESOS_VERSION.to_owned(),
+        attributes: config.attributes.clone(),
+        resources: declared.into(),
+    };
+    let boot_id = detect::boot_id(config);
+    let path = checkpoint::path_of(work_dir);
+    let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
+    let total = lay_over(&stored, &info, &path)?;
+
+    disks::make_roots(work_dir, &info.resources)?;
+    let checkpoint = Checkpoint::open(work_dir, &stored.checkpoint_id)?;
+    let boot_counter = stored.boot_counter + 1;
+    let start = Start {
+        stored: &stored,
+        boot_counter,
+        boot_id: &boot_id,
+        info: &info,
+        total: &total,
+        forgets_agent_id,
+    };
+    checkpoint.start(&start).map_err(|failure| RunError::Storage(failure.to_string()))?;
+    progress.step();
+
+    let Stored { checkpoint_id, mut memory, .. } = stored;
+    if forgets_agent_id {
+        memory.agent_id = None;
+    }
+    if let Some(cluster_id) = &config.join_cluster {
+        join_cluster(cluster_id, &mut memory, &checkpoint)?;
+    }
+    let volumes =
+        Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root));
+    forget_old_intents(|volume, seq| volumes.is_made_since(volume, seq), &mut memory, &checkpoint)?;
+    refresh_records(&volumes, &total, &mut memory, &checkpoint)?;
+    volumes.count_leftovers();
+    let look = |volume: &Resource, record: &VolumeRecord| volumes.look(volume, record);
+    let unavailable = find_unavailable(look, &memory, &total, progress);
+    info!(
+        %checkpoint_id, boot_counter, applied_seq = %memory.applied_seq,
+        volumes = memory.volumes.len(), unavailable = unavailable.len(), "checkpoint read"
+    );
+    let identity = Identity { checkpoint_id, boot_counter, info };
+    let site = site(config, work_dir, boot_id, &memory, &volumes);
+    let settings = settings(config, rand::rng().random());
+    describe_launches(&mut memory);
+    let core = Core::new(identity, settings, memory, total, unavailable);
+    let gc_delay = config.executors.gc_delay;
+    Ok(Recovered { core, checkpoint, volumes, site, gc_delay })
+}
+
+/// Moves the work directory to another cluster; does nothing if it is there already. Incarnation 0
+/// is below that of every cluster, so the masters treat the agent as after a restore from a backup:
+/// they admit it as diverged, and an operator adopts what it holds.
+fn join_cluster(
+    cluster_id: &ClusterId,
+    memory: &mut Memory,
+    checkpoint: &Checkpoint,
+) -> Result<(), RunError> {
+    let former = memory.fence.as_ref().map(|fence| &fence.cluster_id);
+    if former == Some(cluster_id) {
+        return Ok(());
+    }
+    info!(from = former.map(ClusterId::as_str), to = %cluster_id, "joining a cluster");
+    let fence =
+        Fence { cluster_id: cluster_id.clone(), incarnation: Incarnation(0), term: Term(0) };
+    let stored = checkpoint.commit(&[Write::Fence(fence.clone()), Write::Masters(Vec::new())]);
+    (memory.fence, memory.masters) = (Some(fence), Vec::new());
+    stored.map_err(|failure| RunError::Storage(failure.to_string()))
+}
+
+/// Drops the orders that were begun if a volume was made since where they would work: then the
+/// checkpoint is an old copy, and they ended long ago. Should they be open after all, a master
+/// sends them again.
+pub(crate) fn forget_old_intents(
+    is_made_since: impl Fn(&Resource, Seq) -> bool,
+    memory: &mut Memory,
+    checkpoint: &Checkpoint,
+) -> Result<(), RunError> {
+    let Some(begun) = memory.intents.last().map(|order| order.seq) else { return Ok(()) };
+    let mut volumes = memory.intents.iter().flat_map(|order| reached(&order.operation));
+    let Some(volume) = volumes.find(|volume| is_made_since(volume, begun)) else { return Ok(()) };
+    warn!(%volume, %begun, "another volume stands there: what was begun waits for a master");
+    memory.intents.clear();
+    let forgotten = checkpoint.commit(&[Write::Intents(Vec::new())]);
+    forgotten.map_err(|failure| RunError::Storage(failure.to_string()))
+}
+
+/// Brings stamps and records up to date with the directories, after a reboot, a restore or an
+/// upgrade. The stamps go first: they identify a directory whatever its record says of it.
+fn refresh_records(
+    volumes: &Volumes,
+    total: &Resources,
+    memory: &mut Memory,
+    checkpoint: &Checkpoint,
+) -> Result<(), RunError> {
+    let tasks = memory.tasks.tasks.values().flat_map(|(row, _)| &row.info.resources);
+    let executors = memory.tasks.executors.values().filter_map(|(row, _)| row.info.as_ref());
+    let used = tasks.chain(executors.flat_map(|info| &info.resources));
+    let used: BTreeSet<VolumeKey> = used.filter_map(VolumeKey::of).collect();
+    let mut writes = Vec::new();
+    for (key, record) in &mut memory.volumes {
+        let volume = total.find_volume(&key.role, &key.id);
+        let marker = volume.and_then(|volume| volumes.refresh(volume, record, used.contains(key)));
+        if let Some(marker) = marker.filter(|marker| *marker != record.marker) {
+            record.marker = marker;
+            writes.push(Write::Volume(key.clone(), *record));
+        }
+    }
+    if writes.is_empty() {
+        return Ok(());
+    }
+    info!(volumes = writes.len(), "recorded the current device and inode of volumes");
+    checkpoint.commit(&writes).map_err(|failure| RunError::Storage(failure.to_string()))
+}
+
+/// The volumes whose files an operation gets at.
+fn reached(operation: &Operation) -> Vec<Resource> {
+    match operation {
+        Operation::Create { volumes } | Operation::Destroy { volumes } => volumes.clone(),
+        Operation::Launch(launch) => launch.needed().volumes().cloned().collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Tells the core what it decides by in launches that were begun.
+pub(crate) fn describe_launches(memory: &mut Memory) {
+    let launches = memory.intents.iter().filter_map(|order| match &order.operation {
+        Operation::Launch(launch) => Some((order.seq, plan::facts(launch))),
+        _ => None,
+    });
+    memory.tasks.described = launches.collect();
+}
+
+/// What executors are started with.
+fn site(
+    config: &Config,
+    work_dir: &Path,
+    boot_id: String,
+    memory: &Memory,
+    volumes: &Volumes,
+) -> Site {
+    Site {
+        work_dir: work_dir.to_owned(),
+        boot_id,
+        endpoint: config.advertise.to_string(),
+        agent_id: memory.agent_id.as_ref().map(ToString::to_string).unwrap_or_default(),
+        shutdown_grace: config.executors.shutdown_grace,
+        return_time: config.executors.reregistration_timeout,
+        volumes: volumes.clone(),
+        environment: config.executor_environment.clone(),
+        tokens: config.access.executor_tokens.clone(),
+    }
+}
+
+/// What executors may take, and the `nonce` that makes the names of this run unique.
+pub(crate) fn settings(config: &Config, nonce: u64) -> Settings {
+    Settings {
+        nonce,
+        registration_timeout: config.executors.registration_timeout,
+        reregistration_timeout: config.executors.reregistration_timeout,
+        shutdown_grace: config.executors.shutdown_grace,
+        is_cleanup: config.executors.is_cleanup,
+    }
+}
+
+/// Volumes whose directory cannot be used, with the reason.
+pub(crate) fn find_unavailable(
+    look: impl Fn(&Resource, &VolumeRecord) -> Result<(), String>,
+    memory: &Memory,
+    total: &Resources,
+    progress: &Progress,
+) -> BTreeMap<VolumeKey, Unavailable> {
+    let begun: BTreeSet<VolumeKey> = memory.intents.iter().flat_map(destroyed).collect();
+    let mut unavailable = BTreeMap::new();
+    for (key, record) in &memory.volumes {
+        // A DESTROY that was begun may have moved the directory already.
+        let volume = total.find_volume(&key.role, &key.id).filter(|_| !begun.contains(key));
+        if let Some(volume) = volume
+            && let Err(reason) = look(volume, record)
+        {
+            error!(%volume, reason, "the volume is unavailable");
+            unavailable.insert(key.clone(), Unavailable { volume: volume.clone(), reason });
+        }
+        progress.step();
+    }
+    unavailable
+}
+
+fn destroyed(order: &Order) -> Vec<VolumeKey> {
+    match &order.operation {
+        Operation::Destroy { volumes } => volumes.iter().filter_map(VolumeKey::of).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// The total over the resources declared now.
+pub(crate) fn lay_over(
+    stored: &Stored,
+    info: &AgentInfo,
+    path: &Path,
+) -> Result<Resources, RunError> {
+    let declared: Resources = info.resources.iter().collect();
+    let Some((_, last)) = &stored.last_start else { return Ok(declared) };
+    let laid = apply_checkpointed(&declared, &stored.total.checkpointed());
+    laid.map_err(|source| RunError::IncompatibleResources {
+        path: path.display().to_string(),
+        source,
+        earlier: last.resources.iter().collect::<Resources>().to_string(),
+    })
+}

@@ -1,0 +1,5 @@
+//! Storage.
+
+pub(crate) mod checkpoint;
+pub(crate) mod failpoint;
+pub(crate) mod volumes;

@@ -1,0 +1,189 @@
+//! Directories by their descriptors: steps below a trusted root that follow no symbolic link and
+//! leave no file system, and are durable when they return. Knows no volumes. Next:
+//! `checkpoint.rs`.
+
+use std::ffi::{CString, OsStr};
+use std::os::fd::OwnedFd;
+use std::path::{Component, Path};
+
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, StatxAttributes, StatxFlags};
+use rustix::io::Errno;
+
+pub(crate) use super::removal::remove;
+use crate::core::event::Marker;
+use crate::storage::failpoint;
+
+pub(super) const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC).union(OFlags::RDONLY);
+/// Below the root: no link, and no file system mounted on the way, also none bound from here.
+const BELOW: ResolveFlags =
+    ResolveFlags::BENEATH.union(ResolveFlags::NO_SYMLINKS).union(ResolveFlags::NO_XDEV);
+/// Permissions of the directories above a volume, through which its task's user must pass.
+const TRAVERSABLE: Mode = Mode::from_raw_mode(0o755);
+
+/// What to do about a directory that is not there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Missing {
+    /// Make it, traversable by everybody.
+    Make,
+    /// Make it, closed to other users.
+    MakePrivate,
+    Report,
+}
+
+pub(crate) fn open_root(root: &Path) -> rustix::io::Result<OwnedFd> {
+    rustix::fs::open(root, DIRECTORY, Mode::empty())
+}
+
+pub(super) fn open_below(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<OwnedFd> {
+    match rustix::fs::openat2(parent, name, DIRECTORY, Mode::empty(), BELOW) {
+        // Kernels before 5.6, and sandboxes that do not know the call.
+        Err(Errno::NOSYS | Errno::PERM) => {
+            let flags = DIRECTORY.union(OFlags::NOFOLLOW);
+            let directory = rustix::fs::openat(parent, name, flags, Mode::empty())?;
+            let is_same_device = inode_of(parent)?.0 == inode_of(&directory)?.0;
+            if is_same_device { Ok(directory) } else { Err(Errno::XDEV) }
+        }
+        opened => opened,
+    }
+}
+
+/// Device and inode number.
+#[expect(clippy::useless_conversion, reason = "the width of st_dev differs between platforms")]
+pub(super) fn inode_of(file: &OwnedFd) -> rustix::io::Result<(u64, u64)> {
+    let stat = rustix::fs::fstat(file)?;
+    Ok((u64::from(stat.st_dev), u64::from(stat.st_ino)))
+}
+
+pub(super) fn marker_of(file: &OwnedFd) -> rustix::io::Result<Marker> {
+    let (device, inode) = inode_of(file)?;
+    let stat = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok();
+    let created = stat
+        .filter(|stat| stat.stx_mask & StatxFlags::BTIME.bits() != 0)
+        .map_or(0, |s| (s.stx_btime.tv_sec.cast_unsigned() << 30) | u64::from(s.stx_btime.tv_nsec));
+    // ext4, Btrfs and tmpfs derive this id from their UUID; XFS and others give the device number.
+    let file_system = rustix::fs::fstatvfs(file)?.f_fsid;
+    let birth = if file_system == device { created } else { created ^ file_system };
+    Ok(Marker { device, inode, birth: (birth != 0).then_some(birth) })
+}
+
+/// Whether the kernel says that no file system is mounted on this directory.
+pub(super) fn is_unmounted(directory: &OwnedFd) -> bool {
+    let stat = rustix::fs::statx(directory, "", AtFlags::EMPTY_PATH, StatxFlags::empty());
+    let denied = stat.map(|stat| stat.stx_attributes_mask.difference(stat.stx_attributes));
+    denied.is_ok_and(|denied| denied.contains(StatxAttributes::MOUNT_ROOT))
+}
+
+/// Opens the parent of `below`, step by step.
+pub(super) fn open_parent(
+    root: &Path,
+    below: &Path,
+    missing: Missing,
+) -> rustix::io::Result<OwnedFd> {
+    let mut directory = open_root(root)?;
+    let parents = below.parent().unwrap_or(Path::new("")).components();
+    for (depth, component) in parents.enumerate() {
+        let Component::Normal(name) = component else { return Err(Errno::INVAL) };
+        directory = match open_below(&directory, name) {
+            Err(Errno::NOENT) if missing != Missing::Report => {
+                // The first step may be `volumes`, which tasks pass through.
+                let is_private = missing == Missing::MakePrivate && depth > 0;
+                make_below(&directory, name, if is_private { Mode::RWXU } else { TRAVERSABLE })?;
+                open_below(&directory, name)?
+            }
+            opened => opened?,
+        };
+    }
+    Ok(directory)
+}
+
+/// Opens `below`. Where it is a symbolic link the error is `LOOP`, on every kernel.
+pub(super) fn open_path(root: &Path, below: &Path) -> rustix::io::Result<OwnedFd> {
+    let name = below.file_name().ok_or(Errno::INVAL)?;
+    let parent = open_parent(root, below, Missing::Report)?;
+    match kind_of(&parent, name)? {
+        FileType::Directory => open_below(&parent, name),
+        FileType::Symlink => Err(Errno::LOOP),
+        _ => Err(Errno::NOTDIR),
+    }
+}
+
+/// Makes a directory durably, with this mode whatever the umask; tells whether it is new.
+pub(super) fn make_below(parent: &OwnedFd, name: &OsStr, mode: Mode) -> rustix::io::Result<bool> {
+    let is_new = match rustix::fs::mkdirat(parent, name, mode) {
+        Ok(()) => true,
+        Err(Errno::EXIST) => false,
+        Err(errno) => return Err(errno),
+    };
+    if is_new && mode != Mode::RWXU {
+        rustix::fs::fchmod(open_below(parent, name)?, mode)?;
+    }
+    failpoint::pass("a directory is made");
+    rustix::fs::fsync(parent)?;
+    failpoint::pass("its parent is synced");
+    Ok(is_new)
+}
+
+/// Opens a directory that is closed to other users; makes it, or closes it, if need be.
+pub(super) fn make_private(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<OwnedFd> {
+    make_below(parent, name, Mode::RWXU)?;
+    let directory = open_below(parent, name)?;
+    close_to_others(&directory);
+    Ok(directory)
+}
+
+/// Closes a directory to other users. Only its owner can, and it is usable without.
+pub(super) fn close_to_others(directory: &OwnedFd) {
+    if let Err(errno) = rustix::fs::fchmod(directory, Mode::RWXU) {
+        tracing::warn!(%errno, "cannot close a directory to other users");
+    }
+}
+
+/// Takes a directory back from the user of its last task, and closes it to other users.
+pub(super) fn reclaim(directory: &OwnedFd) {
+    let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
+    if let Err(errno) = rustix::fs::fchown(directory, Some(uid), Some(gid)) {
+        tracing::warn!(%errno, "cannot take a directory back from its last user");
+    }
+    close_to_others(directory);
+}
+
+/// `name`, or `name.<n>` when it is taken.
+pub(super) fn free_name(directory: &OwnedFd, name: &str) -> rustix::io::Result<String> {
+    let mut candidate = name.to_owned();
+    let mut n = 0_u32;
+    while exists(directory, OsStr::new(&candidate))? {
+        n += 1;
+        candidate = format!("{name}.{n}");
+    }
+    Ok(candidate)
+}
+
+/// Whether something stands under this name, whatever it is.
+pub(super) fn exists(directory: &OwnedFd, name: &OsStr) -> rustix::io::Result<bool> {
+    match kind_of(directory, name) {
+        Ok(_) => Ok(true),
+        Err(Errno::NOENT) => Ok(false),
+        Err(errno) => Err(errno),
+    }
+}
+
+/// What kind of thing stands under this name.
+fn kind_of(directory: &OwnedFd, name: impl rustix::path::Arg) -> rustix::io::Result<FileType> {
+    let stat = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    Ok(FileType::from_raw_mode(stat.st_mode))
+}
+
+/// The names of at most `most` entries.
+pub(super) fn some_entries(directory: &OwnedFd, most: usize) -> rustix::io::Result<Vec<CString>> {
+    let mut names = Vec::new();
+    for entry in Dir::read_from(directory)? {
+        let entry = entry?;
+        if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
+            names.push(entry.file_name().to_owned());
+            if names.len() == most {
+                break;
+            }
+        }
+    }
+    Ok(names)
+}

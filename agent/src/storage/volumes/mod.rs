@@ -1,0 +1,314 @@
+//! Volume directories on ROOT, PATH and MOUNT disks (spec §7.6). Every change is durable when
+//! its function returns, and every function may run again after a crash at any point. Knows
+//! directories, not orders or sessions.
+//!
+//! The disk's own root is trusted, as the operator named it; below it no symbolic link is ever
+//! followed and no other file system entered (`directory.rs`, `removal.rs`). A CREATE makes an
+//! empty directory and stamps it (`create.rs`). A DESTROY moves a directory to
+//! `<root>/.trash/<checkpoint id>/<seq>-<n>` (`trash.rs`), and only when its stamp or its inode
+//! shows it to be the one on record (`stamp.rs`). Agents that share the root of a PATH disk empty
+//! only the trash of their own name.
+
+mod create;
+pub(crate) mod directory;
+mod removal;
+pub(crate) mod stamp;
+mod trash;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use rustix::io::Errno;
+use thiserror::Error;
+use tracing::{error, info, warn};
+
+use resources::resource::volume_path::volume_path;
+use resources::resource::{DiskSourceKind, Resource};
+use resources::types::id::{CheckpointId, Seq};
+
+use self::directory::{close_to_others, is_unmounted, marker_of, open_path, open_root, reclaim};
+use self::removal::empty;
+use self::stamp::{Found, Stamp, Verdict};
+use crate::core::event::{Marker, VolumeKey, VolumeRecord};
+use crate::startup::disks::root_of;
+use crate::storage::failpoint;
+
+/// Folder at the root of a disk for directories that wait to be removed.
+pub(crate) const TRASH: &str = ".trash";
+/// Folder at the root of a disk for the data of earlier volumes that a CREATE found.
+pub(crate) const LEFTOVERS: &str = ".leftovers";
+
+/// The disk failed, or a directory cannot be removed. The process aborts and tries again at its
+/// next start.
+#[derive(Debug, Error)]
+#[error("{path}: cannot {act}: {source}")]
+pub(crate) struct VolumeFailure {
+    path: String,
+    act: &'static str,
+    source: io::Error,
+}
+
+/// The volume directories of one agent.
+#[derive(Debug, Clone)]
+pub(crate) struct Volumes {
+    work_dir: PathBuf,
+    /// Name of the agent's own part of each trash.
+    owner: CheckpointId,
+    /// Roots of the disks, with what stands there.
+    roots: BTreeMap<PathBuf, Root>,
+    /// Entries of all folders of leftovers; shared among clones.
+    leftovers: Arc<AtomicUsize>,
+}
+
+/// The root of a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Root {
+    /// Its volumes are directories, and it may hold a trash.
+    Directories,
+    /// It is a volume as a whole, on this device; none when it was not mounted at the start.
+    Mount(Option<u64>),
+}
+
+/// Where a volume is.
+#[derive(Debug)]
+enum Place {
+    /// A directory below the disk's root.
+    Directory { root: PathBuf, below: PathBuf },
+    /// The root of a mount.
+    Mount(PathBuf),
+}
+
+impl Place {
+    fn path(&self) -> PathBuf {
+        match self {
+            Self::Mount(root) => root.clone(),
+            Self::Directory { root, below } => root.join(below),
+        }
+    }
+
+    fn open(&self) -> rustix::io::Result<OwnedFd> {
+        match self {
+            Self::Mount(root) => open_root(root),
+            Self::Directory { root, below } => open_path(root, below),
+        }
+    }
+}
+
+impl Volumes {
+    /// The volumes of an agent with these resources. Volumes on mounts that are `unmounted`
+    /// cannot be used.
+    pub(crate) fn new<'a>(
+        work_dir: &Path,
+        owner: &CheckpointId,
+        declared: impl IntoIterator<Item = &'a Resource>,
+        is_unmounted: impl Fn(&Path) -> bool,
+    ) -> Self {
+        let mut roots = BTreeMap::from([(work_dir.to_owned(), Root::Directories)]);
+        for resource in declared {
+            match root_of(work_dir, resource) {
+                Some((DiskSourceKind::Path, root)) => {
+                    roots.insert(root, Root::Directories);
+                }
+                Some((DiskSourceKind::Mount, root)) => {
+                    let found = open_root(&root).and_then(|root| marker_of(&root)).ok();
+                    let device = found.filter(|_| !is_unmounted(&root)).map(|found| found.device);
+                    roots.insert(root, Root::Mount(device));
+                }
+                Some((DiskSourceKind::Block | DiskSourceKind::Raw, _)) | None => {}
+            }
+        }
+        Self {
+            work_dir: work_dir.to_owned(),
+            owner: owner.clone(),
+            roots,
+            leftovers: Arc::default(),
+        }
+    }
+
+    /// Where a volume's files are.
+    pub(crate) fn path_of(&self, volume: &Resource) -> Result<PathBuf, String> {
+        self.place(volume).map(|place| place.path())
+    }
+
+    /// Whether a volume was made in the place of this one by an order after `seq`, or by another
+    /// agent. Never on a MOUNT disk that keeps no extended attributes.
+    pub(crate) fn is_made_since(&self, volume: &Resource, seq: Seq) -> bool {
+        let Ok(place) = self.place(volume) else { return false };
+        let found = place.open().and_then(|directory| Found::read(&place, &directory));
+        let is_since = |stamp: &Stamp| stamp.owner != self.owner || stamp.seq > seq;
+        found.is_ok_and(|found| found.original().is_some_and(is_since))
+    }
+
+    /// Takes the directories of a DESTROY out of the way.
+    pub(crate) fn destroy(
+        &self,
+        seq: Seq,
+        volumes: &[(Resource, Option<VolumeRecord>)],
+    ) -> Result<(), VolumeFailure> {
+        for (n, (volume, record)) in volumes.iter().enumerate() {
+            let place = match self.place(volume) {
+                Ok(place) => place,
+                Err(reason) => {
+                    warn!(%volume, reason, "destroyed volume has no directory");
+                    continue;
+                }
+            };
+            let verdict = |directory: &OwnedFd| match record {
+                Some(record) => Ok(self.identify(volume, record, &place, directory)?.1),
+                None => Ok(Verdict::Different),
+            };
+            if place.open().and_then(|directory| verdict(&directory)) == Ok(Verdict::Later) {
+                info!(%volume, "left alone: a later order has made a volume in its place");
+                continue;
+            }
+            let is_it = |directory: &OwnedFd| verdict(directory).map(|it| it == Verdict::Same);
+            match &place {
+                Place::Mount(root) => clear_mount(root, is_it)?,
+                Place::Directory { root, below } => {
+                    self.discard((root, below), &format!("{seq}-{n}"), is_it)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the volume's directory is there and is the one that was made; if not, what is
+    /// wrong.
+    pub(crate) fn look(&self, volume: &Resource, record: &VolumeRecord) -> Result<(), String> {
+        let place = self.place(volume)?;
+        let found = place.open().and_then(|there| self.identify(volume, record, &place, &there));
+        let wrong = match found {
+            Ok((_, Verdict::Same)) => return Ok(()),
+            Ok((_, Verdict::Later)) => "a later volume was made there".to_owned(),
+            Ok((_, Verdict::Foreign)) => "another agent has made a volume there".to_owned(),
+            Ok((found, Verdict::Different))
+                if matches!(place, Place::Mount(_))
+                    || found.marker.device != record.marker.device =>
+            {
+                "another file system is mounted there, or none".to_owned()
+            }
+            Ok((_, Verdict::Different)) => "another directory than the one made".to_owned(),
+            Err(Errno::NOENT) => "missing".to_owned(),
+            Err(Errno::LOOP) => "replaced by a symbolic link".to_owned(),
+            Err(Errno::NOTDIR) => "replaced by something that is no directory".to_owned(),
+            Err(Errno::XDEV) => "another file system is mounted there".to_owned(),
+            Err(errno) => io::Error::from(errno).to_string(),
+        };
+        Err(format!("{}: {wrong}", place.path().display()))
+    }
+
+    /// If the volume is in its place, renews its stamps where they are outdated and gives the
+    /// marker that its directory has now. One that an earlier agent left open to other users is
+    /// closed, unless a task uses it.
+    pub(crate) fn refresh(
+        &self,
+        volume: &Resource,
+        record: &VolumeRecord,
+        is_used: bool,
+    ) -> Option<Marker> {
+        let place = self.place(volume).ok()?;
+        let directory = place.open().ok()?;
+        let (found, Verdict::Same) = self.identify(volume, record, &place, &directory).ok()? else {
+            return None;
+        };
+        let stamp = self.stamp(&name_of(volume), record.create_seq, found.marker);
+        if !found.is_current(&place, &stamp) {
+            if !is_used && found.stamps().all(|stamp| stamp.volume.is_none()) {
+                close_to_others(&directory);
+            }
+            stamp.put_on(&place, &directory);
+            rustix::fs::fsync(&directory).ok()?;
+        }
+        Some(found.marker)
+    }
+
+    fn identify(
+        &self,
+        volume: &Resource,
+        record: &VolumeRecord,
+        place: &Place,
+        directory: &OwnedFd,
+    ) -> rustix::io::Result<(Found, Verdict)> {
+        let found = Found::read(place, directory)?;
+        // A backup that was restored onto the bare mount point is not on the volume's disk.
+        let is_beneath = matches!(place, Place::Mount(_))
+            && !found.marker.is_same(record.marker)
+            && is_unmounted(directory);
+        let verdict = match is_beneath {
+            true => Verdict::Different,
+            false => found.verdict(&self.owner, &name_of(volume), record),
+        };
+        Ok((found, verdict))
+    }
+
+    fn stamp(&self, volume: &str, seq: Seq, directory: Marker) -> Stamp {
+        let (owner, volume) = (self.owner.clone(), Some(volume.to_owned()));
+        let work_dir = self.work_dir.to_str().map(str::to_owned);
+        Stamp { owner, work_dir, seq, volume, directory, is_destroyed: false }
+    }
+
+    fn place(&self, volume: &Resource) -> Result<Place, String> {
+        let none = || format!("volumes on this kind of disk are not supported: {volume}");
+        let work_dir = self.work_dir.to_str().ok_or("the work directory is no UTF-8 path")?;
+        let path = PathBuf::from(volume_path(work_dir, volume).ok_or_else(none)?);
+        let root = match root_of(&self.work_dir, volume) {
+            None => self.work_dir.clone(),
+            Some((DiskSourceKind::Path, root)) => root,
+            Some((DiskSourceKind::Mount, root)) => return Ok(Place::Mount(root)),
+            Some((DiskSourceKind::Block | DiskSourceKind::Raw, _)) => return Err(none()),
+        };
+        let below = path.strip_prefix(&root).map_err(|_| none())?.to_owned();
+        Ok(Place::Directory { root, below })
+    }
+}
+
+/// `<role>:<id>` of a volume.
+fn name_of(volume: &Resource) -> String {
+    VolumeKey::of(volume).map(|key| key.to_string()).unwrap_or_default()
+}
+
+/// Removes everything inside a mount's root, durably; the root stays.
+fn clear_mount(
+    root: &Path,
+    is_it: impl Fn(&OwnedFd) -> rustix::io::Result<bool>,
+) -> Result<(), VolumeFailure> {
+    let fail = |act| {
+        let path = root.display().to_string();
+        move |source: io::Error| VolumeFailure { path, act, source }
+    };
+    let directory = match open_root(root) {
+        Ok(directory) => directory,
+        Err(Errno::NOENT) => {
+            warn!(path = %root.display(), "the mount of a destroyed volume is missing");
+            return Ok(());
+        }
+        Err(errno) => return Err(fail("open the mount")(errno.into())),
+    };
+    if !is_it(&directory).map_err(|e| fail("look at the mount")(e.into()))? {
+        error!(path = %root.display(), "left alone: not the mount of the destroyed volume");
+        return Ok(());
+    }
+    // Or its last user could write files there that the next volume would take for an operator's.
+    reclaim(&directory);
+    empty(&directory).map_err(fail("empty the mount"))?;
+    // The stamp stays, for an old copy of the checkpoint; files put here later are no leftovers.
+    let place = Place::Mount(root.to_owned());
+    if let Ok(found) = Found::read(&place, &directory)
+        && let Some(stamp) = found.stamps().next()
+    {
+        let stamp = Stamp { directory: found.marker, is_destroyed: true, ..stamp.clone() };
+        stamp.put_on(&place, &directory);
+    }
+    rustix::fs::fsync(&directory).map_err(|e| fail("sync the mount")(e.into()))?;
+    failpoint::pass("an emptied mount is synced");
+    Ok(())
+}
+
+#[cfg(test)]
+mod safety_tests;
+#[cfg(test)]
+mod tests;

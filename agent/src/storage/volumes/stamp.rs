@@ -1,0 +1,241 @@
+//! The stamp says which order of which agent created a volume in a directory. It identifies the
+//! directory when device and inode numbers cannot: device numbers change at a reboot, a restore
+//! changes inodes, and a mount keeps its root from one volume to the next.
+//!
+//! A stamp is stored twice, as JSON and never among the volume's files:
+//!
+//! - as an extended attribute of the directory, which travels with `cp -a` and `rsync -X`;
+//! - on ROOT and PATH disks also in `<root>/volumes/stamps/<role>/<id>`, for file systems and
+//!   backup tools without extended attributes. That file records its own inode, so it shows
+//!   whether the whole disk was restored or only the volume's directory was replaced.
+//!
+//! Earlier agents wrote only the attribute, as `<device>:<inode>/<checkpoint id>/<order>`.
+
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, Mode, OFlags, XattrFlags};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use resources::types::id::{CheckpointId, Seq};
+
+use super::Place;
+use super::directory::{Missing, marker_of, open_parent};
+use crate::core::event::{Marker, VolumeRecord};
+use crate::storage::checkpoint;
+
+/// More than any stamp takes.
+const BYTES_MAX: usize = 4_096;
+
+/// The creator of the volume in a directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stamp {
+    /// The agent's work directory.
+    pub(super) owner: CheckpointId,
+    /// Where that work directory was; earlier agents did not record it.
+    pub(super) work_dir: Option<String>,
+    /// Its CREATE order.
+    pub(super) seq: Seq,
+    /// `<role>:<id>`; earlier agents did not record it.
+    pub(super) volume: Option<String>,
+    /// The directory that was stamped. On any other, the stamp is a copy.
+    pub(super) directory: Marker,
+    /// Whether a DESTROY has emptied this mount since.
+    pub(super) is_destroyed: bool,
+}
+
+/// Contents of a stamp file.
+#[derive(Serialize, Deserialize)]
+struct StampFile {
+    stamp: Stamp,
+    /// The file itself, when it was written.
+    file: Marker,
+}
+
+/// The result of comparing a volume's directory with its checkpoint record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The volume, in its original directory or restored.
+    Same,
+    /// A later order of this agent has created a volume there: the checkpoint is an old copy.
+    Later,
+    /// Another agent has created a volume there.
+    Foreign,
+    /// Another directory or file system.
+    Different,
+}
+
+/// A directory in a volume's place, with its stamps.
+#[derive(Debug)]
+pub(super) struct Found {
+    pub(super) marker: Marker,
+    attribute: Option<Stamp>,
+    /// With whether the file is a copy of the one that was written.
+    file: Option<(Stamp, bool)>,
+    /// Whether there is a stamp at all, readable or not.
+    pub(super) is_stamped: bool,
+}
+
+impl Found {
+    pub(super) fn read(place: &Place, directory: &OwnedFd) -> rustix::io::Result<Self> {
+        let mut value = [0; BYTES_MAX];
+        let length = rustix::fs::fgetxattr(directory, name(), &mut value[..]).ok();
+        let file = open_file(place, OFlags::RDONLY, Missing::Report).ok();
+        Ok(Self {
+            marker: marker_of(directory)?,
+            is_stamped: length.is_some() || file.is_some(),
+            attribute: length.and_then(|length| parse(&value[..length])),
+            file: file.and_then(read_file),
+        })
+    }
+
+    /// The stamps, wherever they were made.
+    pub(super) fn stamps(&self) -> impl Iterator<Item = &Stamp> {
+        self.attribute.iter().chain(self.file.iter().map(|(stamp, _)| stamp))
+    }
+
+    /// The stamp that was made on this very directory. One that was copied here with the files of
+    /// another volume says nothing about this one.
+    pub(super) fn original(&self) -> Option<&Stamp> {
+        self.stamps().find(|stamp| stamp.directory.is_same(self.marker))
+    }
+
+    pub(super) fn verdict(
+        &self,
+        owner: &CheckpointId,
+        volume: &str,
+        record: &VolumeRecord,
+    ) -> Verdict {
+        let names_record = |stamp: &Stamp| {
+            let is_volume = match &stamp.volume {
+                Some(name) => name == volume,
+                None => stamp.directory.is_same(record.marker),
+            };
+            stamp.owner == *owner && stamp.seq == record.create_seq && is_volume
+        };
+        let restored = self.file.iter().filter(|(_, is_copy)| *is_copy).map(|(stamp, _)| stamp);
+        // The original counts too: a start renews the stamp before it updates the record.
+        let mut stamps = self.attribute.iter().chain(restored).chain(self.original());
+        let is_stamped_so = stamps.any(names_record);
+        match self.original() {
+            Some(stamp) if stamp.owner != *owner => Verdict::Foreign,
+            Some(stamp) if stamp.seq > record.create_seq => Verdict::Later,
+            _ if is_stamped_so || self.marker.is_same(record.marker) => Verdict::Same,
+            _ => Verdict::Different,
+        }
+    }
+
+    /// Whether writing `stamp` would change nothing.
+    pub(super) fn is_current(&self, place: &Place, stamp: &Stamp) -> bool {
+        let is_it = |found: &Stamp| Stamp { is_destroyed: false, ..found.clone() } == *stamp;
+        let is_filed = self.file.as_ref().is_some_and(|(found, is_copy)| is_it(found) && !is_copy);
+        match place {
+            Place::Mount(_) => self.attribute.as_ref().is_some_and(is_it),
+            Place::Directory { .. } => is_filed && self.attribute.as_ref().is_none_or(is_it),
+        }
+    }
+}
+
+impl Stamp {
+    /// Whether the work directory that made the stamp is known to have been wiped since.
+    pub(super) fn is_orphaned(&self) -> bool {
+        let Some(work_dir) = &self.work_dir else { return false };
+        let id = checkpoint::named_id(Path::new(work_dir));
+        id.is_ok_and(|id| id.as_deref() != Some(self.owner.as_str()))
+    }
+
+    /// Stamps a directory, as far as its file system allows. The attribute is durable with the
+    /// directory's next sync. The file is not synced: each start rewrites one that was lost.
+    pub(super) fn put_on(&self, place: &Place, directory: &OwnedFd) {
+        let value = serde_json::to_vec(self).expect("a stamp is plain data");
+        let attribute = match rustix::fs::fsetxattr(directory, name(), &value, XattrFlags::empty())
+        {
+            Ok(()) | Err(Errno::NOTSUP | Errno::PERM) => Ok(()),
+            Err(errno) => Err(errno.into()),
+        };
+        if let Err(error) = attribute.and(self.write_file(place)) {
+            let path = place.path();
+            warn!(path = %path.display(), %error, "cannot stamp the volume's directory");
+        }
+    }
+
+    fn write_file(&self, place: &Place) -> io::Result<()> {
+        if matches!(place, Place::Mount(_)) {
+            return Ok(());
+        }
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC;
+        let file = open_file(place, flags, Missing::MakePrivate)?;
+        let contents = StampFile { stamp: self.clone(), file: marker_of(&file)? };
+        File::from(file).write_all(&serde_json::to_vec(&contents)?)
+    }
+}
+
+/// Removes the stamp file of a volume whose directory is gone.
+pub(super) fn forget(root: &Path, below: &Path) {
+    let path = file_path(below);
+    let name = path.file_name().unwrap_or_default();
+    let parent = open_parent(root, &path, Missing::Report);
+    match parent.and_then(|parent| rustix::fs::unlinkat(parent, name, AtFlags::empty())) {
+        Ok(()) | Err(Errno::NOENT) => {}
+        Err(errno) => warn!(path = %root.join(&path).display(), %errno, "cannot remove the stamp"),
+    }
+}
+
+/// Whether a directory without a stamp could take one as an extended attribute.
+pub(super) fn is_supported(directory: &OwnedFd) -> bool {
+    rustix::fs::fsetxattr(directory, name(), b"", XattrFlags::REPLACE) == Err(Errno::NODATA)
+}
+
+/// Root gives a volume to its task's user, who must not be able to write the stamp.
+pub(crate) fn name() -> &'static str {
+    if rustix::process::geteuid().is_root() {
+        "trusted.holdfast.made"
+    } else {
+        "user.holdfast.made"
+    }
+}
+
+/// `volumes/stamps/<role>/<id>` for `volumes/roles/<role>/<id>`.
+fn file_path(below: &Path) -> PathBuf {
+    Path::new("volumes/stamps").join(below.iter().skip(2).collect::<PathBuf>())
+}
+
+fn open_file(place: &Place, flags: OFlags, missing: Missing) -> rustix::io::Result<OwnedFd> {
+    let Place::Directory { root, below } = place else { return Err(Errno::NOENT) };
+    let path = file_path(below);
+    let parent = open_parent(root, &path, missing)?;
+    let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    rustix::fs::openat(
+        parent,
+        path.file_name().ok_or(Errno::INVAL)?,
+        flags,
+        Mode::RUSR | Mode::WUSR,
+    )
+}
+
+fn read_file(file: OwnedFd) -> Option<(Stamp, bool)> {
+    let marker = marker_of(&file).ok()?;
+    let mut bytes = Vec::new();
+    File::from(file).take(BYTES_MAX as u64).read_to_end(&mut bytes).ok()?;
+    let StampFile { stamp, file } = serde_json::from_slice(&bytes).ok()?;
+    Some((stamp, !file.is_same(marker)))
+}
+
+fn parse(value: &[u8]) -> Option<Stamp> {
+    serde_json::from_slice(value).ok().or_else(|| {
+        let (numbers, rest) = str::from_utf8(value).ok()?.split_once('/')?;
+        let ((device, inode), (owner, seq)) = (numbers.split_once(':')?, rest.rsplit_once('/')?);
+        Some(Stamp {
+            owner: CheckpointId::parse(owner).ok()?,
+            seq: Seq(seq.parse().ok()?),
+            work_dir: None,
+            volume: None,
+            directory: Marker::new(device.parse().ok()?, inode.parse().ok()?),
+            is_destroyed: false,
+        })
+    })
+}

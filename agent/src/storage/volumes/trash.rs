@@ -1,0 +1,161 @@
+//! The trash at the root of a disk: how a directory gets there, durably, and how it is emptied.
+//! Next: `stamp.rs`.
+
+use std::ffi::{CString, OsStr};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use rustix::fs::{AtFlags, Dir};
+use rustix::io::Errno;
+use tracing::{error, warn};
+
+use resources::types::id::Seq;
+
+use super::directory::{
+    Missing, close_to_others, exists, free_name, make_private, open_below, open_parent, open_path,
+    open_root,
+};
+use super::removal::{empty, remove};
+use super::{Root, TRASH, VolumeFailure, Volumes, stamp};
+use crate::storage::checkpoint::free_space::is_short_of_space;
+use crate::storage::failpoint;
+
+impl Volumes {
+    /// Removes what orders up to `upto` moved to the trash. What cannot be removed is tried
+    /// again at the next occasion.
+    pub(crate) fn empty_trash(&self, upto: Seq) {
+        let roots = self.roots.iter().filter(|(_, kind)| **kind == Root::Directories);
+        for (root, _) in roots {
+            if let Err(error) = self.empty_trash_of(root, upto) {
+                let path = root.join(TRASH).join(self.owner.as_str());
+                warn!(path = %path.display(), %error, "cannot empty the trash yet");
+            }
+        }
+    }
+
+    fn empty_trash_of(&self, root: &Path, upto: Seq) -> io::Result<()> {
+        let trash = match self.open_trash(root) {
+            Err(Errno::NOENT) => return Ok(()),
+            trash => trash?,
+        };
+        // Earlier agents left it open.
+        close_to_others(&trash);
+        let mut names = Vec::new();
+        for entry in Dir::read_from(&trash)? {
+            let name = entry?.file_name().to_owned();
+            if trash_seq(&name).is_some_and(|seq| seq <= upto) {
+                names.push(name);
+            }
+        }
+        let mut end = Ok(());
+        for name in &names {
+            end = end.and(remove(&trash, name));
+            failpoint::pass("an entry of the trash is removed");
+        }
+        end
+    }
+
+    fn own(&self) -> &OsStr {
+        OsStr::new(self.owner.as_str())
+    }
+
+    /// Moves a volume's directory to the trash and makes that durable. `is_it` tells whether a
+    /// directory is the volume's.
+    pub(super) fn discard(
+        &self,
+        (root, below): (&Path, &Path),
+        entry: &str,
+        is_it: impl Fn(&OwnedFd) -> rustix::io::Result<bool>,
+    ) -> Result<(), VolumeFailure> {
+        let path = root.join(below);
+        let fail = |act| {
+            let path = path.display().to_string();
+            move |errno: Errno| VolumeFailure { path, act, source: errno.into() }
+        };
+        let found = find(root, below).map_err(fail("look at the volume"))?;
+        if let Some(directory) = &found
+            && is_it(directory).map_err(fail("look at the volume"))?
+        {
+            // On a full disk the trash itself needs space, and so does whatever is ordered next.
+            if is_short_of_space(directory)
+                && let Err(error) = empty(directory)
+            {
+                warn!(path = %path.display(), %error, "cannot empty the volume in its place");
+            }
+            let parent =
+                open_parent(root, below, Missing::Report).map_err(fail("open the parent"))?;
+            let name = below.file_name().unwrap_or_default();
+            match self.move_to_trash(root, (&parent, name), entry) {
+                Err(Errno::NOSPC | Errno::DQUOT) => {
+                    let removed = match empty(directory) {
+                        Ok(()) => rustix::fs::unlinkat(&parent, name, AtFlags::REMOVEDIR),
+                        Err(error) => Err(Errno::from_io_error(&error).unwrap_or(Errno::NOTEMPTY)),
+                    };
+                    removed.map_err(fail("remove the volume"))?;
+                }
+                moved => moved.map_err(fail("move to the trash"))?,
+            }
+            rustix::fs::fsync(&parent).map_err(fail("sync the parent"))?;
+            failpoint::pass("the volume's parent is synced");
+            stamp::forget(root, below);
+            return Ok(());
+        }
+        let trash = self.open_trash(root).ok();
+        match trash.filter(|trash| exists(trash, OsStr::new(entry)) == Ok(true)) {
+            // An earlier attempt moved it; only its durability is unknown.
+            Some(trash) => {
+                rustix::fs::fsync(&trash).map_err(fail("sync the trash"))?;
+                if let Ok(parent) = open_parent(root, below, Missing::Report) {
+                    rustix::fs::fsync(&parent).map_err(fail("sync the parent"))?;
+                }
+                failpoint::pass("an earlier move is synced");
+                if found.is_none() {
+                    stamp::forget(root, below);
+                }
+            }
+            // The stamp file stays in both cases: if the data comes back, it is a leftover.
+            None if found.is_none() => {
+                warn!(path = %path.display(), "the directory of a destroyed volume is missing");
+            }
+            None => {
+                error!(
+                    path = %path.display(), "left alone: not the directory of the destroyed volume"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn move_to_trash(
+        &self,
+        root: &Path,
+        (parent, name): (&OwnedFd, &OsStr),
+        entry: &str,
+    ) -> rustix::io::Result<()> {
+        let trash = make_private(&make_private(&open_root(root)?, OsStr::new(TRASH))?, self.own())?;
+        rustix::fs::renameat(parent, name, &trash, free_name(&trash, entry)?)?;
+        failpoint::pass("a volume is moved to the trash");
+        rustix::fs::fsync(&trash)?;
+        failpoint::pass("the trash is synced");
+        Ok(())
+    }
+
+    /// The agent's own part of the trash at this root.
+    fn open_trash(&self, root: &Path) -> rustix::io::Result<OwnedFd> {
+        open_below(&open_below(&open_root(root)?, OsStr::new(TRASH))?, self.own())
+    }
+}
+
+fn trash_seq(name: &CString) -> Option<Seq> {
+    name.to_str().ok()?.split_once('-')?.0.parse().ok().map(Seq)
+}
+
+/// The directory at this place, if one is there.
+fn find(root: &Path, below: &Path) -> rustix::io::Result<Option<OwnedFd>> {
+    match open_path(root, below) {
+        Ok(directory) => Ok(Some(directory)),
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => Ok(None),
+        Err(errno) => Err(errno),
+    }
+}
