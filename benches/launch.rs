@@ -11,10 +11,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use chaos::client::scheduler::{Subscribed, Subscription};
 use chaos::client::{Client, Outcome};
+use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member};
-use chaos::process::Signal;
-use chaos::scheduler::{Subscribed, Subscription};
 use serde_json::{Value, json};
 
 /// Launches measured.

@@ -8,9 +8,9 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use chaos::client::wait::until;
+use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member};
-use chaos::process::Signal;
-use chaos::wait::until;
 use clap::{Args, Command};
 
 use crate::cli;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 
 use chaos::catalog::Drill;
-use chaos::record::Record;
+use chaos::report::record::Record;
 use clap::Command;
 
 use crate::cli;

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::drills::{
-    agent_kill, agent_partition, agent_reboot, disk_full, dropped_packets, framework_failover,
-    ground, large_state, leader_kill, lost_answers, masters_wiped, outcome, quiet_leader,
-    replace_members, stale_checkpoint, storm,
+    agent_kill, agent_partition, agent_reboot, disk_full, dropped_packets, fixture,
+    framework_failover, large_state, leader_kill, lost_answers, masters_wiped, outcome,
+    quiet_leader, replace_members, stale_checkpoint, storm,
 };
-use crate::record::Record;
+use crate::report::record::Record;
 
 /// A drill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -213,7 +213,7 @@ impl Drill {
         let seed = Some(plan.seed);
         let masters =
             leader_kill::Options { dir: dir.clone(), rounds, seed, record: record.clone() };
-        let agents = ground::Options { dir: dir.clone(), rounds, seed, record: record.clone() };
+        let agents = fixture::Options { dir: dir.clone(), rounds, seed, record: record.clone() };
         Ok(match self {
             Self::LeaderKill => {
                 let report = leader_kill::run(masters).await?;

@@ -10,24 +10,9 @@
 //! (lines that break), [`report`], [`drills`]; then what a run of several drills has beside them:
 //! [`record`], [`monitor`], [`page`], [`catalog`].
 
-pub mod account;
 pub mod catalog;
+pub mod check;
 pub mod client;
 pub mod cluster;
-pub mod disk;
 pub mod drills;
-pub mod history;
-pub mod invariants;
-pub mod linear;
-pub mod monitor;
-pub mod namespace;
-pub mod observe;
-pub mod page;
-pub mod process;
-pub mod proxy;
-pub mod record;
 pub mod report;
-pub mod scheduler;
-pub mod slots;
-pub mod wait;
-pub mod web;

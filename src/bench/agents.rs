@@ -8,10 +8,9 @@ mod reads;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use chaos::client::Client;
+use chaos::client::{Client, observe, wait};
+use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member};
-use chaos::process::Signal;
-use chaos::{observe, wait};
 
 use super::load::{self, Storm};
 use super::meter::Meter;

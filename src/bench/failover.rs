@@ -8,10 +8,9 @@ mod witness;
 
 use std::time::Duration;
 
-use chaos::client::Client;
+use chaos::client::{Client, observe, wait};
+use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member};
-use chaos::process::Signal;
-use chaos::{observe, wait};
 use clap::ValueEnum;
 use serde_json::{Value, json};
 

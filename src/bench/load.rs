@@ -5,8 +5,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use chaos::client::{Client, Outcome};
-use chaos::wait;
+use chaos::client::{Client, Outcome, wait};
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 use tokio::sync::watch;

@@ -48,7 +48,7 @@ impl Decliners {
             tokio::select! {
                 Some(count) = self.declined.recv() => sum += count,
                 Some(ended) = self.frameworks.join_next() => load::joined(Some(ended))?,
-                () = chaos::wait::some(load::SILENCE_MAX) => return Err("no more offers".into()),
+                () = chaos::client::wait::some(load::SILENCE_MAX) => return Err("no more offers".into()),
             }
         }
         Ok(sum)

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use agent::config::Address;
 use agent::{Lines, Place, Told};
-use chaos::wait;
+use chaos::client::wait;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use chaos::client::{Credential, trusted_file};
+use chaos::client::{Credential, trusted_file, wait};
 use chaos::cluster::{Cluster, Member};
-use chaos::wait;
 use serde_json::Value;
 
 use super::wire::{Connection, Identity};

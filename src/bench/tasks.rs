@@ -4,9 +4,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use chaos::client::Client;
-use chaos::scheduler::{Subscribed, Subscription};
-use chaos::wait;
+use chaos::client::scheduler::{Subscribed, Subscription};
+use chaos::client::{Client, wait};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;

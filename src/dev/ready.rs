@@ -4,9 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use chaos::client::{Client, trusted_file};
+use chaos::client::{Client, observe, trusted_file};
 use chaos::cluster::{Cluster, Member};
-use chaos::observe;
 use serde_json::Value;
 
 use super::refused;
@@ -38,7 +37,7 @@ pub(super) async fn wait(cluster: &Cluster, started: &[Member]) -> Result<Ready,
         _ => Client::new(None),
     };
     let client = client.map_err(|error| refused(&format!("{error:#}")))?;
-    let seen = chaos::wait::until("the cluster serves", DEADLINE, async || {
+    let seen = chaos::client::wait::until("the cluster serves", DEADLINE, async || {
         if let Some(dead) = started.iter().find(|member| !cluster.is_alive(**member)) {
             return Ok(Seen::Dead(*dead));
         }

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use chaos::drills::ground::Options;
+use chaos::drills::fixture::Options;
 use chaos::drills::{
     agent_kill, agent_partition, agent_reboot, disk_full, masters_wiped, stale_checkpoint,
 };
-use chaos::record::Record;
+use chaos::report::record::Record;
 use clap::Command;
 
 use crate::exit::Failure;

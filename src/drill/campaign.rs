@@ -9,10 +9,10 @@ use std::time::{Duration, SystemTime};
 
 use chaos::catalog::{Drill, Plan, Result as Came};
 use chaos::client::Client;
+use chaos::client::monitor::Monitor;
 use chaos::cluster::{Cluster, Member};
-use chaos::monitor::Monitor;
-use chaos::page::{Part, Run};
-use chaos::record::{Record, Span};
+use chaos::report::html::{Part, Run};
+use chaos::report::record::{Record, Span};
 use clap::Command;
 use rand::Rng as _;
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use chaos::drills::{leader_kill, quiet_leader, replace_members};
-use chaos::record::Record;
+use chaos::report::record::Record;
 use clap::Command;
 
 use crate::exit::Failure;

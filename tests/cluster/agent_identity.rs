@@ -5,9 +5,9 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Output};
 
-use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::{disk, wait};
+use chaos::client::wait;
+use chaos::cluster::process::Signal;
+use chaos::cluster::{Member, disk};
 use serde_json::{Value, json};
 
 use crate::harness::{

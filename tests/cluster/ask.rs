@@ -1,7 +1,7 @@
 //! Requests with all their headers, and whole answers: for tests that care about more than
 //! whether a call was accepted.
 
-use chaos::wait;
+use chaos::client::wait;
 use reqwest::Method;
 use reqwest::header::HeaderMap;
 use serde_json::Value;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::wait;
 use serde_json::{Value, json};
 
 use crate::harness::{DEADLINE, Dev, ROLE, assert_success, errors, holdfast, reserved, volume};

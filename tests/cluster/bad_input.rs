@@ -98,7 +98,7 @@ fn cases(agent: &str) -> Vec<Case> {
 
 /// The answer of a master that serves: 503 says nothing about the request, so it is made again.
 async fn answer(request: &reqwest::RequestBuilder) -> (u16, String) {
-    chaos::wait::until("an answer", DEADLINE, async || {
+    chaos::client::wait::until("an answer", DEADLINE, async || {
         let request = request.try_clone().expect("the body is in memory");
         let response = request.send().await.map_err(|error| error.to_string())?;
         let status = response.status().as_u16();

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use chaos::cluster::Member;
-use chaos::process::Signal;
+use chaos::cluster::process::Signal;
 use flate2::read::GzDecoder;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 //! their streams when a master stops.
 
 use chaos::cluster::Member;
-use chaos::process::Signal;
+use chaos::cluster::process::Signal;
 use serde_json::json;
 
 use crate::harness::Dev;

@@ -4,10 +4,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use chaos::client::Outcome;
+use chaos::client::{Outcome, wait};
+use chaos::cluster::process::Signal;
 use chaos::cluster::{MasterEntry, Member};
-use chaos::process::Signal;
-use chaos::wait;
 use serde_json::Value;
 use tls::{Clients, Files, Tls};
 use tokio::io::AsyncReadExt as _;

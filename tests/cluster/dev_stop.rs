@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use chaos::cluster::Member;
-use chaos::process::Signal;
+use chaos::cluster::process::Signal;
 
 use crate::harness::{DEADLINE, Dev, assert_success, holdfast};
 use crate::scheduler::{Framework, launch, plain};
@@ -19,7 +19,7 @@ async fn tasks_of_a_dead_agent_end_with_the_cluster() {
     let resources = [plain("cpus", 0.1), plain("mem", 32.0)];
     framework.accept(&[&offer], &[launch("t1", &offer, &resources, &command)]).await;
     framework.reaches("t1", "TASK_RUNNING").await;
-    let pid = chaos::wait::until("the task's pid", DEADLINE, async || {
+    let pid = chaos::client::wait::until("the task's pid", DEADLINE, async || {
         let text = fs::read_to_string(&file).map_err(|error| error.to_string())?;
         text.trim().parse::<u32>().map_err(|error| error.to_string())
     })

@@ -5,10 +5,9 @@
 use std::fs;
 use std::path::Path;
 
-use chaos::client::Outcome;
+use chaos::client::{Outcome, wait};
 use chaos::cluster::Member;
-use chaos::namespace::{Namespace, Space, fill, free};
-use chaos::wait;
+use chaos::cluster::namespace::{Namespace, Space, fill, free};
 use serde_json::Value;
 
 use crate::harness::{DEADLINE, Dev, operator_call, reserved};

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::wait;
 use master::machine::Replica;
 use raft::{Chunk, Machine as _, Offline};
 use serde_json::Value;

@@ -1,9 +1,9 @@
 //! `holdfast doctor` before and after something broke, and the numbers by which a cluster is
 //! watched.
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 use serde_json::Value;
 
 use crate::harness::{DEADLINE, Dev, holdfast, reserved};

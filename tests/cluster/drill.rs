@@ -5,9 +5,9 @@ use std::fs;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
-use chaos::client::Outcome;
-use chaos::process::{self, Signal};
-use chaos::wait;
+use chaos::client::{Outcome, wait};
+use chaos::cluster::process;
+use chaos::cluster::process::Signal;
 use serde_json::Value;
 
 use crate::harness::{DEADLINE, Dev, assert_success, command, errors, holdfast, operator_call};

@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chaos::client::Outcome;
+use chaos::client::{Outcome, wait};
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 use proto::recordio::Decoder;
 use serde_json::{Value, json};
 

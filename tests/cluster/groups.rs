@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use chaos::cluster::Member;
-use chaos::process::Signal;
+use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::harness::{DEADLINE, Dev, assert_success};

@@ -9,9 +9,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use chaos::client::{Client, Outcome};
+use chaos::client::{Client, Outcome, observe, wait};
 use chaos::cluster::{Cluster, Member};
-use chaos::{observe, wait};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -2,7 +2,7 @@
 
 use chaos::client::Outcome;
 use chaos::cluster::Member;
-use chaos::process::Signal;
+use chaos::cluster::process::Signal;
 use serde_json::json;
 
 use crate::harness::{DEADLINE, Dev, ROLE, operator_call, reserved, volume};

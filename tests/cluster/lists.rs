@@ -4,7 +4,8 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
-use chaos::process::{self, Signal};
+use chaos::cluster::process;
+use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::harness::{Dev, ROLE, command};

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use chaos::client::{Client, Outcome};
-use chaos::wait;
+use chaos::client::{Client, Outcome, wait};
 use serde_json::{Value, json};
 
 use crate::harness::{DEADLINE, operator_call, reserved};

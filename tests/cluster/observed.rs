@@ -1,8 +1,8 @@
 //! What a real Mesos was seen doing wrong (spec, observed.md), and what happens here instead.
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 use reqwest::Method;
 use serde_json::json;
 

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use chaos::client::{Client, Outcome};
+use chaos::check::history::{Change, History, Object};
+use chaos::check::invariants;
+use chaos::client::observe::Groups;
+use chaos::client::{Client, Outcome, observe, wait};
 use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
 use chaos::drills::workload::Workload;
-use chaos::history::{Change, History, Object};
-use chaos::observe::{self, Groups};
-use chaos::process::Signal;
-use chaos::{invariants, wait};
 
 use crate::harness::{DEADLINE, Dev, assert_success};
 

@@ -1,7 +1,7 @@
 //! Purges and times to live by command, on real agents' disks.
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::wait;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

@@ -4,9 +4,9 @@
 use std::fs;
 use std::process::Output;
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::harness::{

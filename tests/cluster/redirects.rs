@@ -2,7 +2,7 @@
 
 use chaos::client::Outcome;
 use chaos::cluster::Member;
-use chaos::process::Signal;
+use chaos::cluster::process::Signal;
 use reqwest::StatusCode;
 use serde_json::json;
 
@@ -49,7 +49,7 @@ async fn followers_redirect_and_a_lone_master_serves_nothing() {
     for killed in (0..3).filter(|place| *place != left) {
         dev.cluster.signal(Member::Master(killed), Signal::KILL).unwrap();
     }
-    chaos::wait::until("503", DEADLINE, async || {
+    chaos::client::wait::until("503", DEADLINE, async || {
         let response = http.get(format!("http://{}/slaves", masters[left])).send().await;
         let response = response.map_err(|error| error.to_string())?;
         let (status, headers) = (response.status(), response.headers().clone());

@@ -4,9 +4,8 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 
-use chaos::client::Outcome;
+use chaos::client::{Outcome, wait};
 use chaos::cluster::Member;
-use chaos::wait;
 use flate2::read::GzDecoder;
 use rustix::fs::XattrFlags;
 use serde_json::Value;

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use chaos::client::wait;
+use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member};
-use chaos::process::Signal;
-use chaos::wait;
 use serde_json::{Value, json};
 
 use crate::ask::CHECKPOINTED;

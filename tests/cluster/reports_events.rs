@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 use proto::recordio::Decoder;
 use resources::format::wire::ResourceForm;
 use resources::resource::Resource;

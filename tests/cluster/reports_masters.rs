@@ -1,9 +1,8 @@
 //! Field reports about masters: F06, F09, F13, F15 and L25.
 
-use chaos::client::Outcome;
+use chaos::client::{Outcome, observe, wait};
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::{observe, wait};
+use chaos::cluster::process::Signal;
 use futures::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};

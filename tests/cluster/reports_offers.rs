@@ -1,9 +1,8 @@
 //! Field reports about offers: R02, O01, O02, O03, O05, O06, O08 and H03.
 
-use chaos::client::Outcome;
+use chaos::client::{Outcome, wait};
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 use reqwest::Method;
 use serde_json::{Value, json};
 

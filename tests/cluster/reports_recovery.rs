@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::Command;
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 
 use crate::harness::{DEADLINE, Dev};
 use crate::reports_agents::{FLAGS, active, unreachable};

@@ -4,7 +4,7 @@
 use std::fs;
 
 use chaos::cluster::Member;
-use chaos::process::Signal;
+use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::ask::CHECKPOINTED;

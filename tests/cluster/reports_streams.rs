@@ -2,7 +2,7 @@
 //! offers hold, and who is offered what lies in layers or moves.
 
 use chaos::cluster::Member;
-use chaos::process::Signal;
+use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::ask::{Answer, CHECKPOINTED};

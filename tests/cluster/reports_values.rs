@@ -3,7 +3,7 @@
 
 use std::process::{Command, Stdio};
 
-use chaos::wait;
+use chaos::client::wait;
 use reqwest::Method;
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use chaos::cluster::Member;
-use chaos::process::Signal;
+use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::ask::{Answer, CHECKPOINTED};
@@ -77,7 +77,7 @@ async fn v04_resizing_keeps_the_data() {
 /// Master and agent both have the volume with that size.
 async fn assert_size(dev: &Dev, size: f64) {
     let http = dev.cluster.layout().agents[0].http.clone();
-    chaos::wait::until("the size on both sides", DEADLINE, async || {
+    chaos::client::wait::until("the size on both sides", DEADLINE, async || {
         let state = dev.client.get(&http, "/state").await?;
         for full in [&state["reserved_resources_full"], &dev.reserved_on(0).await] {
             let mut list = full[ROLE].as_array().into_iter().flatten();

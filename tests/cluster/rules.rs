@@ -1,9 +1,9 @@
 //! Quota, weights and maintenance over the whole product: by command line, and through the loss
 //! of every process (F02).
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::harness::{DEADLINE, Dev, assert_success, errors, holdfast};

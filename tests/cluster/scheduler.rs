@@ -1,8 +1,7 @@
 //! A framework for one test: its stream, its calls, and what it has been told so far.
 
-use chaos::client::{Client, Outcome};
-use chaos::scheduler::{Subscribed, Subscription};
-use chaos::wait;
+use chaos::client::scheduler::{Subscribed, Subscription};
+use chaos::client::{Client, Outcome, wait};
 use serde_json::{Value, json};
 
 use crate::harness::{DEADLINE, Dev};

@@ -5,10 +5,9 @@
 use std::fs;
 use std::path::Path;
 
-use chaos::client::Outcome;
+use chaos::client::{Outcome, wait};
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

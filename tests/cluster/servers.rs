@@ -6,8 +6,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::wait;
 use reqwest::redirect::Policy;
 use serde_json::{Value, json};
 

@@ -6,10 +6,9 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use chaos::client::Client;
-use chaos::cluster::{Cluster, Member};
-use chaos::process::{self, Signal};
-use chaos::{observe, wait};
+use chaos::client::{Client, observe, wait};
+use chaos::cluster::process::Signal;
+use chaos::cluster::{Cluster, Member, process};
 
 use crate::harness::{DEADLINE, Dev, assert_success, errors, free_port, holdfast};
 

@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 
 use chaos::cluster::Member;
-use chaos::process::Signal;
+use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::harness::{Dev, ROLE, assert_success, command, errors, holdfast, without_flags};

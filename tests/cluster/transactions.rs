@@ -3,9 +3,9 @@
 
 use std::fs;
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 use reqwest::Method;
 use serde_json::{Value, json};
 

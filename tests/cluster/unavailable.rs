@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use chaos::wait;
+use chaos::client::wait;
 use serde_json::Value;
 
 use crate::harness::{DEADLINE, Dev, ROLE, assert_success, errors, holdfast, operator_call};

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::PathBuf;
 
-use chaos::cluster::Member;
-use chaos::namespace::Namespace;
-use chaos::{disk, wait};
+use chaos::client::wait;
+use chaos::cluster::namespace::Namespace;
+use chaos::cluster::{Member, disk};
 use rustix::fs::{Mode, OFlags};
 
 use crate::harness::{DEADLINE, Dev, ROLE, assert_success, reserved, volume};

@@ -2,10 +2,9 @@
 
 use std::fs;
 
-use chaos::client::Outcome;
+use chaos::client::{Outcome, wait};
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 
 use crate::harness::{DEADLINE, Dev, ROLE, assert_success, operator_call, reserved, volume};
 

@@ -1,9 +1,9 @@
 //! Leader detection by `zk://`: whoever watches learns of the next leader, from the master it is
 //! connected to or from another one, and garbage harms nobody.
 
+use chaos::client::wait;
 use chaos::cluster::Member;
-use chaos::process::Signal;
-use chaos::wait;
+use chaos::cluster::process::Signal;
 use proto::zk::{Body, Call, Connect, Connected, Reply, Request, Watches, xid};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

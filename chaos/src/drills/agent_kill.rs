@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use rand::Rng as _;
 
-use super::ground::{DEADLINE, Ground, Options};
+use super::fixture::{DEADLINE, Ground, Options};
 use super::outcome::{Report, Round};
+use crate::check::slots::verdict::Failures;
+use crate::client::wait;
 use crate::cluster::Member;
-use crate::process::Signal;
-use crate::slots::verdict::Failures;
-use crate::wait;
+use crate::cluster::process::Signal;
 
 /// Slots on each agent: rows of calls in flight at once.
 const SLOTS: usize = 6;

@@ -11,17 +11,15 @@ use anyhow::{Context as _, bail};
 use rand::Rng as _;
 use serde_json::Value;
 
-use super::ground::{DEADLINE, Ground, Options};
+use super::fixture::{DEADLINE, Ground, Options};
 use super::outcome::{Report, Round};
-use crate::client::Outcome;
+use crate::check::slots::verdict::Failures;
+use crate::check::slots::{Holding, Slot, verdict};
+use crate::client::{Outcome, observe, wait};
 use crate::cluster::Member;
-use crate::namespace::Namespace;
-use crate::observe;
-use crate::process::Signal;
-use crate::proxy::{Door, Line, Links};
-use crate::slots::verdict::{self, Failures};
-use crate::slots::{Holding, Slot};
-use crate::wait;
+use crate::cluster::namespace::Namespace;
+use crate::cluster::process::Signal;
+use crate::cluster::proxy::{Door, Line, Links};
 
 /// Slots on each agent.
 const SLOTS: usize = 4;

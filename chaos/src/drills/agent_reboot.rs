@@ -9,17 +9,15 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use rand::Rng as _;
 
+use super::cleanup::sweep;
+use super::fixture::{DEADLINE, Ground, Options};
 use super::framework_failover::calls::STARTS;
 use super::framework_failover::framework::{Framework, Stage};
-use super::ground::{DEADLINE, Ground, Options};
 use super::outcome::{Report, Round};
-use super::sweep::sweep;
-use crate::cluster::Member;
-use crate::disk;
-use crate::observe;
-use crate::process::{self, Signal};
-use crate::slots::verdict::Failures;
-use crate::wait;
+use crate::check::slots::verdict::Failures;
+use crate::client::{observe, wait};
+use crate::cluster::process::Signal;
+use crate::cluster::{Member, disk, process};
 
 /// Slots on each agent.
 const SLOTS: usize = 4;

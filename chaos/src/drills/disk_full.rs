@@ -14,14 +14,13 @@ use std::time::Instant;
 use anyhow::Context as _;
 use serde_json::json;
 
-use super::ground::{DEADLINE, Ground, Options};
+use super::fixture::{DEADLINE, Ground, Options};
 use super::outcome::{Report, Round};
-use crate::cluster::{AgentEntry, Member};
-use crate::disk;
-use crate::namespace::{Namespace, Space, fill, free};
-use crate::process::Signal;
-use crate::slots::verdict::Failures;
-use crate::wait;
+use crate::check::slots::verdict::Failures;
+use crate::client::wait;
+use crate::cluster::namespace::{Namespace, Space, fill, free};
+use crate::cluster::process::Signal;
+use crate::cluster::{AgentEntry, Member, disk};
 
 /// Slots on the agent.
 const SLOTS: usize = 6;

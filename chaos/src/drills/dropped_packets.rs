@@ -7,15 +7,14 @@ use std::time::{Duration, Instant};
 
 use rand::Rng as _;
 
-use super::ground::{DEADLINE, Ground, Options};
-use super::lines;
+use super::fixture::{DEADLINE, Ground, Options};
+use super::links;
 use super::outcome::{Report, Round};
-use crate::client::Outcome;
+use crate::check::history::{Change, Object};
+use crate::check::slots::verdict::Failures;
+use crate::client::{Outcome, wait};
 use crate::cluster::Member;
-use crate::history::{Change, Object};
-use crate::slots::verdict::Failures;
-use crate::wait;
-use crate::web::Web;
+use crate::cluster::network::Web;
 
 /// Slots on each agent.
 const SLOTS: usize = 3;
@@ -42,14 +41,14 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
     ground.add_slots_everywhere(SLOTS);
-    let web = lines::lay_with(&mut ground, &[GUARD]).await?;
+    let web = links::lay_with(&mut ground, &[GUARD]).await?;
     let has_filter = web.as_ref().is_some_and(Web::has_filter);
     if !has_filter {
         ground.skipped.push("all rounds: no packet filter; install nftables".to_owned());
     }
     let rounds = if has_filter { options.rounds } else { 0 };
     let end =
-        async |ground: &mut Ground, web: &mut Option<Web>| lines::take_up(ground, web.take()).await;
+        async |ground: &mut Ground, web: &mut Option<Web>| links::take_up(ground, web.take()).await;
     Ok(ground.drill(rounds, web, drop_packets, end).await)
 }
 

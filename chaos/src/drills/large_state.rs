@@ -11,14 +11,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
 
-use super::ground::{DEADLINE, Ground, Options};
+use super::fixture::{DEADLINE, Ground, Options};
 use super::outcome::{Report, Round};
 use super::workload::ROLE;
-use crate::client::Outcome;
+use crate::client::{Outcome, observe, wait};
 use crate::cluster::Member;
-use crate::process::Signal;
-use crate::record::invariant::Invariant;
-use crate::{observe, wait};
+use crate::cluster::process::Signal;
+use crate::report::record::invariant::Invariant;
 
 /// Bytes of a large label. It stands in the state twice: with its reservation and its operation.
 const LABEL_BYTES: usize = 4_000;

@@ -12,17 +12,16 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::task::JoinSet;
 
-use crate::client::{Client, Outcome};
+use crate::check::history::{Change, Expectation, History, Object, Subject};
+use crate::check::invariants;
+use crate::client::observe::Groups;
+use crate::client::{Client, Outcome, observe, wait};
+use crate::cluster::process::Signal;
 use crate::cluster::{Cluster, Member};
 use crate::drills::workload::{Caller, Ended, Progress, ROLE, Workload, kind, operator_call};
-use crate::history::{Change, Expectation, History, Object, Subject};
-use crate::invariants;
-use crate::observe::{self, Groups};
-use crate::process::Signal;
-use crate::record::Record;
-use crate::record::invariant::Invariant;
+use crate::report::record::Record;
+use crate::report::record::invariant::Invariant;
 use crate::report::{Report, Round};
-use crate::wait;
 
 /// Calls in flight at any time.
 const CALLERS: u64 = 8;

@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use rand::Rng as _;
 
-use super::ground::{DEADLINE, Ground, Options};
-use super::lines;
+use super::fixture::{DEADLINE, Ground, Options};
+use super::links;
 use super::outcome::{Report, Round};
+use crate::check::slots::verdict::Failures;
+use crate::client::wait;
 use crate::cluster::Member;
-use crate::process::Signal;
-use crate::proxy::Line;
-use crate::slots::verdict::Failures;
-use crate::wait;
-use crate::web::{End, Web};
+use crate::cluster::network::{End, Web};
+use crate::cluster::process::Signal;
+use crate::cluster::proxy::Line;
 
 /// Slots on each agent.
 const SLOTS: usize = 3;
@@ -32,10 +32,10 @@ const LOST_MS: std::ops::Range<u64> = 500..6_000;
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
     ground.add_slots_everywhere(SLOTS);
-    let web = lines::lay(&mut ground).await?;
+    let web = links::lay(&mut ground).await?;
     let rounds = if web.is_some() { options.rounds } else { 0 };
     let end =
-        async |ground: &mut Ground, web: &mut Option<Web>| lines::take_up(ground, web.take()).await;
+        async |ground: &mut Ground, web: &mut Option<Web>| links::take_up(ground, web.take()).await;
     Ok(ground.drill(rounds, web, lose, end).await)
 }
 

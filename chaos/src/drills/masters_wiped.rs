@@ -9,14 +9,12 @@ use std::time::Instant;
 use anyhow::Context as _;
 use serde_json::Value;
 
-use super::ground::{DEADLINE, Ground, Options};
+use super::fixture::{DEADLINE, Ground, Options};
 use super::outcome::{Report, Round};
-use crate::cluster::Member;
-use crate::disk;
-use crate::observe;
-use crate::process::Signal;
-use crate::slots::verdict::Failures;
-use crate::wait;
+use crate::check::slots::verdict::Failures;
+use crate::client::{observe, wait};
+use crate::cluster::process::Signal;
+use crate::cluster::{Member, disk};
 
 /// Slots on each agent.
 const SLOTS: usize = 4;

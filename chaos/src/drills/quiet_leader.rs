@@ -14,13 +14,11 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use serde_json::Value;
 
-use crate::client::{Client, Outcome};
+use crate::check::history::{Change, Object};
+use crate::client::{Client, Outcome, observe, wait};
 use crate::cluster::{Cluster, Member};
 use crate::drills::workload::Workload;
-use crate::history::{Change, Object};
-use crate::observe;
-use crate::record::Record;
-use crate::wait;
+use crate::report::record::Record;
 
 /// How long any state may take to come about.
 const DEADLINE: Duration = Duration::from_secs(60);

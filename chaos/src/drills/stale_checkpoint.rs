@@ -9,14 +9,13 @@ use std::time::Instant;
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 
-use super::ground::{DEADLINE, Ground, Options};
+use super::fixture::{DEADLINE, Ground, Options};
 use super::outcome::{Report, Round};
+use crate::check::slots::verdict::Failures;
+use crate::check::slots::{Holding, Slot};
 use crate::client::Outcome;
-use crate::cluster::Member;
-use crate::disk;
-use crate::process::Signal;
-use crate::slots::verdict::Failures;
-use crate::slots::{Holding, Slot};
+use crate::cluster::process::Signal;
+use crate::cluster::{Member, disk};
 
 /// Slots on each agent.
 const SLOTS: usize = 4;

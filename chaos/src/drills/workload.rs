@@ -11,10 +11,9 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::client::{Client, Outcome, Reply};
-use crate::history::{Change, MARK, Object, POOL_MILLI, Subject};
-use crate::observe::LABEL_KEY;
-use crate::wait;
+use crate::check::history::{Change, MARK, Object, POOL_MILLI, Subject};
+use crate::client::observe::LABEL_KEY;
+use crate::client::{Client, Outcome, Reply, wait};
 
 /// Role that every drill reserves for.
 pub const ROLE: &str = "drill";

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use chaos::wait;
+use chaos::client::wait;
 use serde_json::json;
 
 use super::{Bench, DEADLINE, say, spread};

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use chaos::wait;
+use chaos::client::wait;
 use serde_json::Value;
 use tokio::task::JoinSet;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use chaos::wait;
+use chaos::client::wait;
 use tokio::task::JoinSet;
 
 use super::Lived;

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
+use crate::client::observe::LABEL_KEY;
 use crate::drills::workload::ROLE;
-use crate::observe::LABEL_KEY;
 
 /// Disk of a job's volume, in MB.
 const VOLUME_MB: u32 = 1;

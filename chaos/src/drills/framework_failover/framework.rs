@@ -9,9 +9,8 @@ use anyhow::{Context as _, bail};
 use serde_json::Value;
 
 use super::calls::{self, Identity, JOB};
-use crate::client::{Client, Outcome};
-use crate::scheduler::{Subscribed, Subscription};
-use crate::wait;
+use crate::client::scheduler::{Subscribed, Subscription};
+use crate::client::{Client, Outcome, wait};
 
 /// How long a cluster may be without a leader before the drill gives up.
 const LEADERLESS_DEADLINE: Duration = Duration::from_secs(60);

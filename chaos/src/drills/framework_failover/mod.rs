@@ -20,14 +20,12 @@ use serde_json::{Value, json};
 
 use self::framework::{Framework, Stage};
 pub use self::report::{Report, Round};
-use crate::client::Client;
-use crate::cluster::{Cluster, Member};
-use crate::drills::sweep::sweep;
+use crate::client::{Client, observe, wait};
+use crate::cluster::process::Signal;
+use crate::cluster::{Cluster, Member, process};
+use crate::drills::cleanup::sweep;
 use crate::drills::workload::ROLE;
-use crate::observe;
-use crate::process::{self, Signal};
-use crate::record::Record;
-use crate::wait;
+use crate::report::record::Record;
 
 /// How long any state may take to come about.
 const DEADLINE: Duration = Duration::from_secs(60);

@@ -9,10 +9,9 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
 
-use crate::client::Outcome;
+use crate::client::{Outcome, wait};
 use crate::cluster::{Cluster, MasterEntry, Member};
 use crate::drills::workload::Workload;
-use crate::wait;
 
 /// How long a change may take: a new master has to catch up.
 const DEADLINE: Duration = Duration::from_secs(60);

@@ -8,10 +8,10 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use super::Weather;
 use crate::cluster::Member;
-use crate::drills::ground::Ground;
-use crate::process::Signal;
-use crate::proxy::Line;
-use crate::web::{End, Web};
+use crate::cluster::network::{End, Web};
+use crate::cluster::process::Signal;
+use crate::cluster::proxy::Line;
+use crate::drills::fixture::Ground;
 
 /// Delays of a slow line, in milliseconds.
 const SLOW_MS: std::ops::Range<u64> = 10..120;

@@ -1,0 +1,260 @@
+//! Drill `replace-members`: with calls in flight, three masters become five and then three others,
+//! the leader leaving last. No acknowledged call is lost, none is refused, and what the agents
+//! hold is what the new masters know. Next: `replace_members/members.rs`.
+
+mod members;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use comfy_table::{CellAlignment, Table, presets};
+use rand::Rng as _;
+
+use self::members::Members;
+use super::leader_kill::{Drill, Options};
+use crate::client::{Outcome, observe};
+use crate::cluster::Member;
+use crate::cluster::process::Signal;
+use crate::drills::workload::{Ended, Progress, Workload};
+
+/// How long any state may take to come about.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Masters before and after a round.
+const VOTERS: usize = 3;
+
+/// One change of the members.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Step {
+    /// Which round it belongs to.
+    pub round: usize,
+    /// What was changed.
+    pub what: String,
+    /// How long that took, in milliseconds.
+    pub took_ms: u128,
+    /// Number of the master that led afterwards.
+    pub leader: u64,
+    /// Calls acknowledged meanwhile.
+    pub acknowledged: usize,
+    /// Longest time meanwhile without an acknowledged call, in milliseconds.
+    pub gap_ms: u128,
+}
+
+/// How the drill went.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Report {
+    /// Seed of the drill's choices.
+    pub seed: u64,
+    /// Its steps.
+    pub steps: Vec<Step>,
+    /// Calls that were acknowledged.
+    pub acknowledged: usize,
+    /// Calls whose outcome stayed unknown.
+    pub unknown: usize,
+    /// Objects that were looked for on every master.
+    pub checked: usize,
+    /// What did not hold.
+    pub violations: Vec<String>,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut table = Table::new();
+        let header = ["ROUND", "STEP", "TOOK MS", "LEADER", "ACKNOWLEDGED", "GAP MS"];
+        table.load_style(presets::NOTHING).set_header(header);
+        for step in &self.steps {
+            table.add_row([
+                step.round.to_string(),
+                step.what.clone(),
+                step.took_ms.to_string(),
+                step.leader.to_string(),
+                step.acknowledged.to_string(),
+                step.gap_ms.to_string(),
+            ]);
+        }
+        for (place, column) in table.column_iter_mut().enumerate() {
+            if place != 1 {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
+        writeln!(f, "{}", table.trim_fmt())?;
+        for violation in &self.violations {
+            writeln!(f, "violation: {violation}")?;
+        }
+        if let Some(worst) = self.steps.iter().map(|step| step.gap_ms).max() {
+            writeln!(f, "longest time without an acknowledged call: {worst} ms")?;
+        }
+        write!(
+            f,
+            "{} steps, {} acknowledged, {} unknown, {} checked, {} violations (seed {})",
+            self.steps.len(),
+            self.acknowledged,
+            self.unknown,
+            self.checked,
+            self.violations.len(),
+            self.seed
+        )
+    }
+}
+
+/// Runs the drill, removes what it made, and reports. Violations are in the report. The masters
+/// of the cluster are others afterwards.
+///
+/// # Errors
+/// When there is no running cluster of three masters in the directory.
+pub async fn run(options: Options) -> anyhow::Result<Report> {
+    let seed = options.seed.unwrap_or_else(|| rand::rng().random());
+    let mut report = Report { seed, ..Report::default() };
+    let mut drill = Drill::prepare(&options, seed).await?;
+    let masters = drill.cluster.layout().masters.len();
+    ensure!(masters == VOTERS, "the cluster has {masters} masters, the drill begins with {VOTERS}");
+    for round in options.record.rounds(options.rounds) {
+        if let Err(error) = replace_all(&mut drill, round, &mut report).await {
+            report.violations.push(format!("round {round} did not end: {error:#}"));
+            break;
+        }
+    }
+    report.acknowledged = drill.history.acknowledged;
+    report.unknown = drill.history.unknown;
+    report.checked = drill.history.len();
+    report.violations.extend(drill.history.refused.iter().cloned());
+    if let Err(error) = drill.clean_up().await {
+        report.violations.push(format!("clean-up: {error:#}"));
+    }
+    Ok(report)
+}
+
+async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> anyhow::Result<()> {
+    let mut members = Members::of(&drill.cluster)?;
+    let leader = observe::leader(&drill.workload.client, &drill.cluster, DEADLINE).await?;
+    let first = drill.cluster.layout().masters[leader].id;
+    let old: Vec<u64> = drill.cluster.layout().masters.iter().map(|master| master.id).collect();
+    let new: Vec<u64> = (1..).map(|n| old.iter().max().unwrap_or(&0) + n).take(VOTERS).collect();
+    let entries = new.iter().map(|id| members.entry(&drill.cluster, *id));
+    let entries = entries.collect::<anyhow::Result<Vec<_>>>()?;
+
+    let all: Vec<String> =
+        drill.cluster.masters().into_iter().chain(entries.iter().map(|e| e.http.clone())).collect();
+    let Workload { client, agents, .. } = drill.workload.as_ref();
+    let workload =
+        Workload { client: client.clone(), masters: all.clone(), agents: agents.clone() };
+    drill.workload = Arc::new(workload);
+    tell_agents(drill, &all).await?;
+    let pool = drill.make_volume(round, leader).await?;
+    let progress = Arc::new(Progress::default());
+    let mut callers = drill.callers(round, leader, pool, &progress);
+
+    let mut steps = Vec::new();
+    let mut entries = entries.into_iter();
+    let mut of = async |drill: &mut Drill, what: String, begun: Instant| {
+        let leader = observe::leader(&drill.workload.client, &drill.cluster, DEADLINE).await?;
+        let leader = drill.cluster.layout().masters[leader].id;
+        let took_ms = begun.elapsed().as_millis();
+        steps.push((begun, Step { round, what, took_ms, leader, ..Step::default() }));
+        anyhow::Ok(())
+    };
+    for entry in entries.by_ref().take(VOTERS - 1) {
+        let (begun, id) = (Instant::now(), entry.id);
+        members.join(&mut drill.cluster, &drill.workload, entry).await?;
+        members.change(&drill.workload, "promote", &members::promote(id)).await?;
+        of(drill, format!("master {id} joins and is promoted"), begun).await?;
+    }
+    for id in old.iter().copied().filter(|id| *id != first) {
+        let begun = Instant::now();
+        members.change(&drill.workload, "remove", &members::remove(id)).await?;
+        members.end(&mut drill.cluster, id).await?;
+        of(drill, format!("master {id} is removed"), begun).await?;
+    }
+    for entry in entries {
+        let (begun, id) = (Instant::now(), entry.id);
+        let body = members::replace(first, &entry);
+        members.start(&mut drill.cluster, &drill.workload, entry)?;
+        members.change(&drill.workload, "replace", &body).await?;
+        members.end(&mut drill.cluster, first).await?;
+        of(drill, format!("master {first}, the leader, is replaced by master {id}"), begun).await?;
+    }
+
+    progress.killed.send_replace(Some(Instant::now()));
+    let mut calls = Vec::new();
+    while let Some(ended) = callers.join_next().await {
+        calls.extend(ended.context("a caller panicked")??);
+    }
+    // From here on only those of the cluster's list.
+    let Workload { client, agents, .. } = drill.workload.as_ref();
+    let (client, agents) = (client.clone(), agents.clone());
+    drill.workload = Arc::new(Workload { client, masters: drill.cluster.masters(), agents });
+    for call in &calls {
+        drill.history.record(&call.subject, call.change, &call.answer.outcome);
+    }
+    report.steps.extend(with_calls(steps, &calls));
+    let is_new = members.voters(&drill.workload).await? == new;
+    if !is_new {
+        report.violations.push(format!("round {round}: the voters are not masters {new:?}"));
+    }
+    report.violations.extend(drill.check_masters().await?);
+    let leader = observe::leader(&drill.workload.client, &drill.cluster, DEADLINE).await?;
+    report.violations.extend(drill.check_agents(leader).await?);
+    report.violations.extend(drill.check_markers());
+    Ok(())
+}
+
+/// Agents find the masters that they are told: the new ones, before the old ones go.
+async fn tell_agents(drill: &mut Drill, masters: &[String]) -> anyhow::Result<()> {
+    for place in 0..drill.cluster.layout().agents.len() {
+        let member = Member::Agent(place);
+        // Ended first: a process counts by the arguments that it was started with.
+        drill.cluster.end(&[member], &[Signal::TERM, Signal::KILL]).await?;
+        drill.cluster.set_flag(member, "master", &masters.join(","));
+        drill.cluster.start(member)?;
+    }
+    Ok(())
+}
+
+/// The steps with what became of calls in their time.
+fn with_calls(steps: Vec<(Instant, Step)>, calls: &[Ended]) -> Vec<Step> {
+    let accepted = calls.iter().filter(|call| call.answer.outcome == Outcome::Accepted);
+    let mut accepted: Vec<Instant> = accepted.map(|call| call.answer.at).collect();
+    accepted.sort_unstable();
+    let ends: Vec<Option<Instant>> =
+        steps.iter().skip(1).map(|(begun, _)| Some(*begun)).chain([None]).collect();
+    let counted = steps.into_iter().zip(ends).map(|((begun, step), end)| {
+        let is_within = |at: &Instant| *at >= begun && end.is_none_or(|end| *at < end);
+        let within: Vec<Instant> = accepted.iter().copied().filter(is_within).collect();
+        let edges = std::iter::once(begun).chain(within.iter().copied());
+        let gaps = edges.zip(&within).map(|(before, at)| at.duration_since(before).as_millis());
+        Step { acknowledged: within.len(), gap_ms: gaps.max().unwrap_or_default(), ..step }
+    });
+    counted.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::history::{Change, Object};
+    use crate::drills::workload::Answer;
+
+    fn call(at: Instant, outcome: Outcome) -> Ended {
+        let object = Object::Mark { label: "m".to_owned() };
+        let answer = Answer { outcome, operation_id: None, by: "a:1".to_owned(), at };
+        Ended { subject: (0, object), change: Change::Make, answer }
+    }
+
+    #[test]
+    fn gaps_are_those_between_acknowledged_calls_of_a_step() {
+        let begun = Instant::now();
+        let after = |ms| begun + Duration::from_millis(ms);
+        let steps = vec![(begun, Step::default()), (after(100), Step::default())];
+        let unknown = Outcome::Unknown { reason: "reset".to_owned() };
+        let calls = [
+            call(after(10), Outcome::Accepted),
+            call(after(50), unknown),
+            call(after(70), Outcome::Accepted),
+            call(after(130), Outcome::Accepted),
+        ];
+        let found = with_calls(steps, &calls);
+        let found: Vec<_> = found.iter().map(|step| (step.acknowledged, step.gap_ms)).collect();
+        assert_eq!(found, [(2, 60), (1, 30)]);
+    }
+}

@@ -1,0 +1,232 @@
+//! What every list must say once everything is in order, how metrics must follow, and what logs
+//! must not say.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{Read as _, Seek as _, SeekFrom};
+
+use anyhow::Context as _;
+use serde_json::{Value, json};
+
+use crate::client::{Client, observe};
+use crate::cluster::{Cluster, Member};
+use crate::drills::fixture::Ground;
+use crate::report::record::invariant::Invariant;
+
+/// Reserved amounts in thousandths, by agent and whatever tells two reservations apart.
+type Holdings = BTreeMap<(String, String), i64>;
+
+/// What was seen of processes in earlier rounds.
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    /// Bytes of each log that were read.
+    read: BTreeMap<String, u64>,
+    /// Counters of each master, by its process id.
+    counters: BTreeMap<(u32, String), f64>,
+}
+
+/// Every list of reservations against the first.
+pub(super) async fn compare(ground: &Ground) -> anyhow::Result<Vec<String>> {
+    let client = &ground.workload.client;
+    let leader = ground.leader_address().await?;
+    let slaves = get(client, &leader, "/slaves").await?;
+    let wanted = of_agents(&slaves["slaves"], "reserved_resources_full")?;
+    let agents = get(client, &leader, "/api/v1/agents").await?;
+    let reservations = get(client, &leader, "/api/v1/reservations").await?;
+    let volumes = get(client, &leader, "/api/v1/volumes").await?;
+    let answer = client.answer(&leader, &json!({"type": "GET_AGENTS"})).await;
+    let answer = answer.map_err(|error| anyhow::anyhow!("{error}"))?;
+    let v1 = &answer["get_agents"]["agents"];
+
+    let mut violations = Vec::new();
+    let mut count = 0;
+    let lists = [
+        ("/api/v1/agents", of_agents(&agents, "total")?),
+        ("/api/v1/reservations", of_agents(&reservations, "resources")?),
+        ("GET_AGENTS", of_agents(v1, "total_resources")?),
+    ];
+    for (name, found) in &lists {
+        count += wanted.len();
+        violations.extend(difference("/slaves", &wanted, name, found));
+    }
+    let is_volume = |key: &&(String, String)| key.1.contains("persistence");
+    let of_volumes: Holdings =
+        wanted.iter().filter(|(key, _)| is_volume(key)).map(|(key, n)| (key.clone(), *n)).collect();
+    let listed = of_agents(&volumes, "resource")?;
+    count += of_volumes.len();
+    violations.extend(difference("/slaves", &of_volumes, "/api/v1/volumes", &listed));
+    ground.record.checked(Invariant::ListsAgree, count, &violations);
+
+    let metrics = client.text(&leader, "/metrics").await;
+    let metrics = samples(&metrics.map_err(|error| anyhow::anyhow!("{error}"))?);
+    let amount = |name: &str| {
+        let of_name = format!("\"{name}\"");
+        let sums = wanted.iter().filter(|((_, what), _)| what.starts_with(&of_name));
+        sums.map(|(_, milli)| milli).sum::<i64>()
+    };
+    let volumes = i64::try_from(of_volumes.len())?;
+    let mut wrong = Vec::new();
+    for (name, wanted) in [
+        ("master_volumes", volumes * 1_000),
+        ("master_resources_reserved{resource=\"disk\"}", amount("disk")),
+        ("master_resources_reserved{resource=\"mem\"}", amount("mem")),
+        ("master_operations_pending_all", 0),
+    ] {
+        let found = metrics.get(name).map(|value| observe::thousandths(*value)).transpose()?;
+        if found.unwrap_or_default() != wanted {
+            wrong.push(format!("{name} is {found:?}, and the lists say {wanted} (thousandths)"));
+        }
+    }
+    ground.record.checked(Invariant::MetricsAgree, 4, &wrong);
+    violations.extend(wrong);
+    Ok(violations)
+}
+
+async fn get(client: &Client, address: &str, path: &str) -> anyhow::Result<Value> {
+    client.get(address, path).await.map_err(|error| anyhow::anyhow!("{error}"))
+}
+
+/// The reserved resources in the field `name` of each entry: a list, one, or lists by role.
+fn of_agents(entries: &Value, name: &str) -> anyhow::Result<Holdings> {
+    let mut holdings = Holdings::new();
+    for entry in entries.as_array().with_context(|| format!("no list with '{name}'"))? {
+        let own = [&entry["agent_id"], &entry["id"], &entry["agent_info"]["id"]["value"]];
+        let agent = own.into_iter().find_map(Value::as_str).context("an entry without an agent")?;
+        let resources: Vec<&Value> = match &entry[name] {
+            Value::Array(list) => list.iter().collect(),
+            Value::Object(one) if one.contains_key("scalar") => vec![&entry[name]],
+            Value::Object(roles) => roles.values().filter_map(Value::as_array).flatten().collect(),
+            other => anyhow::bail!("'{name}' is {other}"),
+        };
+        for resource in resources {
+            let reservations = &resource["reservations"];
+            if reservations.as_array().is_none_or(Vec::is_empty) || resource["scalar"].is_null() {
+                continue;
+            }
+            let what = format!("{} {reservations} {}", resource["name"], resource["disk"]);
+            let milli = observe::milli(&resource["scalar"]["value"])?;
+            *holdings.entry((agent.to_owned(), what)).or_default() += milli;
+        }
+    }
+    Ok(holdings)
+}
+
+fn difference(left: &str, wanted: &Holdings, right: &str, found: &Holdings) -> Vec<String> {
+    let keys = wanted.keys().chain(found.keys().filter(|key| !wanted.contains_key(*key)));
+    let differing = keys.filter(|key| wanted.get(*key) != found.get(*key));
+    let say = |key: &(String, String)| {
+        let (wanted, found) = (wanted.get(key), found.get(key));
+        format!("{left} has {wanted:?} of {key:?}, and {right} has {found:?}")
+    };
+    differing.map(say).collect()
+}
+
+/// Samples of Prometheus' text format by name and labels.
+fn samples(text: &str) -> BTreeMap<String, f64> {
+    let lines = text.lines().filter(|line| !line.starts_with('#'));
+    let parse = |line: &str| {
+        let (name, value) = line.rsplit_once(' ')?;
+        Some((name.to_owned(), value.parse().ok()?))
+    };
+    lines.filter_map(parse).collect()
+}
+
+/// Names of what the text declares as counters.
+fn counters(text: &str) -> BTreeSet<&str> {
+    let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    types.filter_map(|declared| declared.strip_suffix(" counter")).collect()
+}
+
+impl Memory {
+    /// Everything that was logged up to now is of no interest.
+    pub(super) fn begin(cluster: &Cluster) -> Self {
+        let mut memory = Self::default();
+        for member in cluster.members() {
+            let log = cluster.log(member);
+            let length = log.metadata().map(|file| file.len()).unwrap_or_default();
+            memory.read.insert(log.display().to_string(), length);
+        }
+        memory
+    }
+
+    /// Counters that fell though their process ran on, and errors that were logged.
+    pub(super) async fn look(&mut self, ground: &Ground) -> anyhow::Result<Vec<String>> {
+        let mut violations = self.fallen(ground).await?;
+        violations.extend(self.errors(ground)?);
+        Ok(violations)
+    }
+
+    async fn fallen(&mut self, ground: &Ground) -> anyhow::Result<Vec<String>> {
+        let mut fallen = Vec::new();
+        let mut count = 0;
+        for (place, master) in ground.cluster.layout().masters.iter().enumerate() {
+            let pid = ground.cluster.pid(Member::Master(place));
+            let text = ground.workload.client.text(&master.http, "/metrics").await;
+            let text = text.map_err(|error| anyhow::anyhow!("{error}"))?;
+            let counters = counters(&text);
+            let is_counter = |name: &str| counters.contains(name.split('{').next().unwrap_or(""));
+            for (name, value) in samples(&text).into_iter().filter(|(name, _)| is_counter(name)) {
+                count += 1;
+                let before = self.counters.insert((pid, name.clone()), value);
+                if let Some(before) = before.filter(|before| *before > value) {
+                    let id = master.id;
+                    fallen.push(format!("{name} of master {id} fell from {before} to {value}"));
+                }
+            }
+        }
+        ground.record.checked(Invariant::CountersRise, count, &fallen);
+        Ok(fallen)
+    }
+
+    fn errors(&mut self, ground: &Ground) -> anyhow::Result<Vec<String>> {
+        let mut errors = Vec::new();
+        let mut count = 0;
+        for member in ground.cluster.members() {
+            let path = ground.cluster.log(member);
+            let read = self.read.entry(path.display().to_string()).or_default();
+            let mut file = File::open(path).with_context(|| path.display().to_string())?;
+            file.seek(SeekFrom::Start(*read))?;
+            let mut bytes = Vec::new();
+            *read += file.read_to_end(&mut bytes)? as u64;
+            let text = String::from_utf8_lossy(&bytes);
+            count += text.lines().count();
+            let is_error = |line: &&str| line.contains("ERROR") || line.contains("panicked at");
+            let name = ground.cluster.name(member);
+            errors.extend(text.lines().filter(is_error).map(|line| format!("{name}: {line}")));
+        }
+        ground.record.checked(Invariant::NoErrors, count, &errors);
+        Ok(errors)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_of_any_shape_hold_the_same() {
+        let disk =
+            json!({"name": "disk", "scalar": {"value": 1.5}, "reservations": [{"role": "r"}]});
+        let free = json!({"name": "disk", "scalar": {"value": 9}});
+        let by_role = json!([{"id": "S0", "held": {"r": [disk]}}]);
+        let listed = json!([{"agent_id": "S0", "held": [disk, free]}]);
+        let single = json!([{"agent_id": "S0", "id": "v", "held": disk}]);
+        let holdings = of_agents(&by_role, "held").unwrap();
+        assert_eq!(holdings.values().copied().collect::<Vec<_>>(), [1_500]);
+        assert_eq!(of_agents(&listed, "held").unwrap(), holdings);
+        assert_eq!(of_agents(&single, "held").unwrap(), holdings);
+        assert_eq!(difference("a", &holdings, "b", &holdings), Vec::<String>::new());
+        assert_eq!(difference("a", &holdings, "b", &Holdings::new()).len(), 1);
+        assert_eq!(difference("a", &Holdings::new(), "b", &holdings).len(), 1);
+    }
+
+    #[test]
+    fn samples_are_read() {
+        let text = "# HELP a b\n# TYPE a counter\na{x=\"y z\"} 2\n# TYPE b gauge\nb 0.5\n";
+        assert_eq!(counters(text), BTreeSet::from(["a"]));
+        assert_eq!(
+            samples(text),
+            BTreeMap::from([("a{x=\"y z\"}".into(), 2.0), ("b".into(), 0.5)])
+        );
+    }
+}

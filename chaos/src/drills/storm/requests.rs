@@ -1,0 +1,135 @@
+//! Moves on accounts as calls of the public API, and what an answer says of accounts.
+//! Next: `books.rs`.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+use serde_json::{Value, json};
+
+use super::worker::Place;
+use crate::check::account::{Account, Move};
+use crate::client::observe;
+use crate::drills::workload::{Workload, decimal};
+
+/// Path of a single operator call, and of many operations that are done together.
+const ONE: &str = "/api/v1";
+const MANY: &str = "/api/v1/transaction";
+
+/// The call that makes all `moves`: a single one as Mesos has it, several as a transaction.
+pub(super) fn call(
+    workload: &Workload,
+    accounts: &[Place],
+    moves: &[(usize, Vec<Move>)],
+) -> (&'static str, Value) {
+    if let [(account, only)] = moves
+        && let [by] = only.as_slice()
+    {
+        let place = &accounts[*account];
+        let (kind, _, mut what) = operation(workload, &place.label, *by);
+        what["agent_id"] = json!({"value": workload.agents[place.agent]});
+        return (ONE, json!({"type": kind, kind.to_lowercase(): what}));
+    }
+    let each = moves.iter().flat_map(|(account, moves)| {
+        let place = &accounts[*account];
+        moves.iter().map(|by| {
+            let (_, kind, what) = operation(workload, &place.label, *by);
+            let agent_id = &workload.agents[place.agent];
+            json!({"agent_id": agent_id, "type": kind, kind.to_lowercase(): what})
+        })
+    });
+    (MANY, json!({"operations": each.collect::<Vec<Value>>()}))
+}
+
+/// Type of the operator call, type of the operation, and what is in either.
+fn operation(workload: &Workload, label: &str, by: Move) -> (&'static str, &'static str, Value) {
+    let plain = |milli| workload.reserved("disk", milli, label);
+    let volume = |number: u8, milli| workload.volume(label, &volume_id(label, number), milli);
+    match by {
+        Move::Reserve(milli) => {
+            ("RESERVE_RESOURCES", "RESERVE", json!({"resources": [plain(milli)]}))
+        }
+        Move::Unreserve(milli) => {
+            ("UNRESERVE_RESOURCES", "UNRESERVE", json!({"resources": [plain(milli)]}))
+        }
+        Move::Create { volume: number, milli } => {
+            ("CREATE_VOLUMES", "CREATE", json!({"volumes": [volume(number, milli)]}))
+        }
+        Move::Destroy { volume: number, milli } => {
+            ("DESTROY_VOLUMES", "DESTROY", json!({"volumes": [volume(number, milli)]}))
+        }
+        Move::Grow { volume: number, milli, by } => {
+            let what = json!({"volume": volume(number, milli), "addition": plain(by)});
+            ("GROW_VOLUME", "GROW_VOLUME", what)
+        }
+        Move::Shrink { volume: number, milli, by } => {
+            let subtract = json!({"value": decimal(by)});
+            let what = json!({"volume": volume(number, milli), "subtract": subtract});
+            ("SHRINK_VOLUME", "SHRINK_VOLUME", what)
+        }
+    }
+}
+
+fn volume_id(label: &str, number: u8) -> String {
+    format!("{label}-{number}")
+}
+
+/// What `/slaves` says of each account.
+pub(super) fn read(
+    slaves: &Value,
+    agents: &[String],
+    accounts: &[Place],
+    prefix: &str,
+) -> anyhow::Result<Vec<Account>> {
+    let mut by_agent = Vec::new();
+    for http in agents {
+        let entry = observe::slave(slaves, http).or_else(|| observe::unreachable(slaves, http));
+        let entry = entry.with_context(|| format!("{http} is on no list"))?;
+        by_agent.push(observe::groups(&entry["reserved_resources_full"], prefix)?);
+    }
+    let held = |place: &Place| account(by_agent[place.agent].get(&place.label), &place.label);
+    accounts.iter().map(held).collect()
+}
+
+/// What is held under a label.
+pub(super) fn account(group: Option<&observe::Group>, label: &str) -> anyhow::Result<Account> {
+    let Some(group) = group else { return Ok(Account::default()) };
+    let mut volumes = BTreeMap::new();
+    for (id, milli) in &group.volumes {
+        let number = id.strip_prefix(label).and_then(|rest| rest.strip_prefix('-')?.parse().ok());
+        let number = number.with_context(|| format!("volume {id} under {label}"))?;
+        let twice = volumes.insert(number, *milli);
+        anyhow::ensure!(twice.is_none(), "volume {id} is there twice");
+    }
+    Ok(Account { plain: group.plain.iter().map(|(_, milli)| milli).sum(), volumes })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::Client;
+
+    #[test]
+    fn one_move_is_mesos_call_and_several_are_a_transaction() {
+        let workload = Workload {
+            client: Client::new(None).unwrap(),
+            masters: vec!["a:1".into()],
+            agents: vec!["c-S0".into(), "c-S1".into()],
+        };
+        let place = |agent| Place { agent, label: format!("l{agent}"), is_bank: false };
+        let accounts = [place(0), place(1)];
+        let grow = Move::Grow { volume: 2, milli: 1_500, by: 250 };
+        let (path, body) = call(&workload, &accounts, &[(0, vec![grow])]);
+        assert_eq!((path, &body["type"]), (ONE, &json!("GROW_VOLUME")));
+        let grown = &body["grow_volume"];
+        assert_eq!(grown["agent_id"]["value"], "c-S0");
+        assert_eq!(grown["volume"]["disk"]["persistence"]["id"], "l0-2");
+        assert_eq!(grown["volume"]["scalar"]["value"].to_string(), "1.5");
+
+        let moves = [(0, vec![Move::Unreserve(1)]), (1, vec![Move::Reserve(1)])];
+        let (path, body) = call(&workload, &accounts, &moves);
+        assert_eq!(path, MANY);
+        assert_eq!(body["operations"][0]["type"], "UNRESERVE");
+        assert_eq!(body["operations"][1]["agent_id"], "c-S1");
+        assert_eq!(body["operations"][1]["reserve"]["resources"][0]["name"], "disk");
+    }
+}

@@ -1,0 +1,143 @@
+//! The figures and tables of a report. Next: `style.css`.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+use std::time::Duration;
+
+use super::timeline::class;
+use super::{Part, Run, Text, grouped, spoken};
+use crate::report::record::invariant::Invariant;
+use crate::report::record::{Fault, Notes, Span};
+
+pub(super) fn figures(page: &mut String, run: &Run) -> fmt::Result {
+    let answers = run.notes.answers();
+    let mut gaps: Vec<Duration> = run.notes.gaps.iter().map(Span::length).collect();
+    gaps.sort_unstable();
+    let number = |count: u32| grouped(usize::try_from(count).unwrap_or(usize::MAX));
+    let all = [
+        ("acknowledged", number(answers.accepted)),
+        ("read", number(answers.read)),
+        ("refused", number(answers.refused)),
+        ("without an answer", number(answers.unknown)),
+        ("terms", grouped(run.notes.leads.len())),
+        (
+            "median time nobody was served",
+            gaps.get(gaps.len() / 2).map_or("none".to_owned(), |gap| spoken(*gap)),
+        ),
+    ];
+    page.push_str("<section class=\"figures\">");
+    for (name, value) in all {
+        write!(page, "<div><b>{value}</b><span>{name}</span></div>")?;
+    }
+    page.push_str("</section>\n");
+    Ok(())
+}
+
+pub(super) fn invariants(page: &mut String, notes: &Notes) -> fmt::Result {
+    page.push_str(
+        "<section><h2>What was checked</h2><table>\n<tr><th>What must hold</th>\
+         <th class=\"number\">Checked</th><th></th></tr>\n",
+    );
+    for invariant in Invariant::ALL {
+        let checks = notes.checks.get(&invariant).cloned().unwrap_or_default();
+        let count = grouped(usize::try_from(checks.count).unwrap_or(usize::MAX));
+        let (class, verdict) = match (checks.count, checks.violated) {
+            (0, 0) => ("idle", "not met".to_owned()),
+            (_, 0) => ("held", "held".to_owned()),
+            (_, violated) => ("broken", format!("violated {violated} ×")),
+        };
+        writeln!(
+            page,
+            "<tr><td>{}<small>{}</small></td><td class=\"number\">{count}</td>\
+             <td class=\"{class}\">{verdict}</td></tr>",
+            invariant.claim(),
+            invariant.reason()
+        )?;
+    }
+    page.push_str("</table></section>\n");
+    Ok(())
+}
+
+/// What broke, by kind, with what clients felt of it.
+pub(super) fn faults(page: &mut String, notes: &Notes) -> fmt::Result {
+    let mut kinds: BTreeMap<(&str, &str), Vec<&Fault>> = BTreeMap::new();
+    for fault in &notes.faults {
+        let who = match fault.on.split_once(' ') {
+            Some(("master", _)) => "master",
+            _ if fault.on.starts_with("agent") => "agent",
+            _ => fault.on.as_str(),
+        };
+        kinds.entry((who, fault.what.as_str())).or_default().push(fault);
+    }
+    if kinds.is_empty() {
+        return Ok(());
+    }
+    page.push_str(
+        "<section><h2>What broke</h2><p class=\"about\">Times in which nobody was served are \
+         counted with everything that was broken when they began.</p><table>\n<tr><th></th>\
+         <th class=\"number\">How often</th><th class=\"number\">Median length</th>\
+         <th class=\"number\">Nobody served: median</th><th class=\"number\">longest</th></tr>\n",
+    );
+    for ((who, what), faults) in kinds {
+        let mut lengths: Vec<Duration> = faults.iter().map(|fault| fault.span.length()).collect();
+        lengths.sort_unstable();
+        let is_felt = |gap: &&Span| {
+            let began_in = |span: Span| span.from <= gap.until && gap.from <= span.until;
+            faults.iter().any(|fault| began_in(fault.span))
+        };
+        let mut gaps: Vec<Duration> = notes.gaps.iter().filter(is_felt).map(Span::length).collect();
+        gaps.sort_unstable();
+        let say = |time: Option<&Duration>| time.map_or("–".to_owned(), |time| spoken(*time));
+        writeln!(
+            page,
+            "<tr><td><i class=\"{}\" style=\"display:inline-block;width:.8rem;height:.8rem;\
+             border-radius:.15rem;margin-right:.5rem\"></i>{} {}</td><td class=\"number\">{}</td>\
+             <td class=\"number\">{}</td><td class=\"number\">{}</td><td class=\"number\">{}</td>\
+             </tr>",
+            class(what),
+            Text(who),
+            Text(what),
+            faults.len(),
+            say(lengths.get(lengths.len() / 2)),
+            say(gaps.get(gaps.len() / 2)),
+            say(gaps.last()),
+        )?;
+    }
+    page.push_str("</table></section>\n");
+    Ok(())
+}
+
+pub(super) fn parts(page: &mut String, parts: &[Part]) -> fmt::Result {
+    page.push_str(
+        "<section><h2>Drills</h2><p class=\"about\">The command below each one runs it again with \
+         the same choices.</p><table>\n<tr><th></th><th class=\"number\">Rounds</th>\
+         <th class=\"number\">Operations</th><th class=\"number\">Took</th><th></th></tr>\n",
+    );
+    for part in parts {
+        let (class, verdict) = match part.violations.len() {
+            0 if part.rounds == 0 => ("idle", "skipped".to_owned()),
+            0 => ("held", "held".to_owned()),
+            count => ("broken", format!("{count} violations")),
+        };
+        write!(
+            page,
+            "<tr><td>{}<small>{}</small><small><code>{}</code></small>",
+            part.name,
+            Text(part.breaks),
+            Text(&part.again)
+        )?;
+        for skipped in &part.skipped {
+            write!(page, "<small>Not tried: {}</small>", Text(skipped))?;
+        }
+        writeln!(
+            page,
+            "</td><td class=\"number\">{}</td><td class=\"number\">{}</td>\
+             <td class=\"number\">{}</td><td class=\"{class}\">{verdict}</td></tr>",
+            part.rounds,
+            grouped(part.operations),
+            spoken(part.span.length()),
+        )?;
+    }
+    page.push_str("</table></section>\n");
+    Ok(())
+}

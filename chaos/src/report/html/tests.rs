@@ -1,0 +1,74 @@
+//! The report of a made-up run: whole, without any other file, and true about what went wrong.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use super::*;
+use crate::client::Outcome;
+use crate::report::record::Record;
+use crate::report::record::invariant::Invariant;
+
+fn run(violations: &[&str]) -> Run {
+    let record = Record::default();
+    record.load_begins();
+    record.answered(&Outcome::Accepted);
+    record.answered(&Outcome::Unknown { reason: "reset".to_owned() });
+    record.breaks("master 1", "killed");
+    record.breaks("clients", "cut off");
+    record.mends("clients", "cut off");
+    record.leads(2, 7);
+    record.checked(Invariant::MastersAgree, 12, &[]);
+    let part = Part {
+        name: "storm",
+        breaks: "Everything",
+        span: Span { from: Duration::ZERO, until: Duration::from_secs(90) },
+        rounds: 4,
+        operations: 12_345,
+        violations: violations.iter().map(|text| (*text).to_owned()).collect(),
+        skipped: vec!["lines: no <namespace>".to_owned()],
+        again: "holdfast drill run storm --seed 7".to_owned(),
+    };
+    let second = Span { from: Duration::from_secs(90), until: Duration::from_secs(700) };
+    let parts = vec![part.clone(), Part { name: "leader-kill", span: second, ..part }];
+    Run {
+        command: "holdfast drill run all --seed 7".to_owned(),
+        begun: UNIX_EPOCH,
+        took: Duration::from_secs(700),
+        members: vec!["master 1".to_owned(), "master 2".to_owned(), "agent1".to_owned()],
+        parts,
+        notes: record.notes(),
+    }
+}
+
+#[test]
+fn a_page_stands_alone() {
+    let page = run(&[]).page();
+    assert!(page.contains("Nothing was lost"), "{page}");
+    assert!(page.contains("24,690 operations"), "{page}");
+    assert_eq!(page.matches("<svg").count(), 3, "700 s in strips of 234");
+    for foreign in ["http://", "https://", "<script", "src=", "@import", "NaN", "<namespace>"] {
+        assert!(!page.contains(foreign), "{foreign}");
+    }
+    for tag in ["svg", "section", "table", "tr", "td", "main", "title"] {
+        let opened =
+            page.matches(&format!("<{tag}>")).count() + page.matches(&format!("<{tag} ")).count();
+        assert_eq!(opened, page.matches(&format!("</{tag}>")).count(), "{tag}");
+    }
+}
+
+#[test]
+fn a_violation_is_the_headline() {
+    let page = run(&["lost <v1>"]).page();
+    assert!(page.contains("<h1>2 violations</h1>"), "{page}");
+    assert!(page.contains("lost &lt;v1&gt;"));
+    assert!(!page.contains("Nothing was lost"));
+}
+
+#[test]
+fn numbers_are_for_readers() {
+    for (count, expected) in [(0, "0"), (999, "999"), (1_000, "1,000"), (1_234_567, "1,234,567")] {
+        assert_eq!(grouped(count), expected);
+    }
+    assert_eq!(spoken(Duration::from_millis(38)), "38 ms");
+    assert_eq!(spoken(Duration::from_millis(4_210)), "4.2 s");
+    assert_eq!(spoken(Duration::from_secs(1_201)), "20 min 1 s");
+}

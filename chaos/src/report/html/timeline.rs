@@ -1,0 +1,270 @@
+//! The picture of a run: how many operations were served each second, who led, and what was broken
+//! meanwhile, on one axis of time that is cut into strips. Next: `tables.rs`.
+
+use std::fmt::{self, Write as _};
+use std::time::Duration;
+
+use super::{Run, Text, spoken};
+use crate::report::record::{Second, Span};
+
+/// Measures of a strip, in the picture's own units.
+const WIDTH: f64 = 1120.0;
+const LEFT: f64 = 76.0;
+const HEAD: f64 = 18.0;
+const CURVE: f64 = 92.0;
+const LANE: f64 = 17.0;
+const FOOT: f64 = 20.0;
+
+/// Seconds that fit well into a strip, and strips at most.
+const STRIP_SECONDS: u64 = 300;
+const STRIPS_MAX: u64 = 5;
+
+/// Seconds between two marks of the axis to choose from, and marks in a strip at most.
+const STEPS: [u64; 12] = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600];
+const MARKS_MAX: u64 = 12;
+
+/// Shortest bar that can be seen.
+const BAR_MIN: f64 = 1.6;
+
+/// Colours of leaders, by their place among the processes.
+const LEADERS: [&str; 5] = ["one", "two", "three", "four", "five"];
+
+/// One strip of time.
+struct Strip<'a> {
+    run: &'a Run,
+    /// Rows of faults: processes, then whoever else was cut off.
+    lanes: &'a [String],
+    /// Operations in the best second of the whole run.
+    most: u32,
+    begin: u64,
+    length: u64,
+}
+
+pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
+    let total = run.took.as_secs().max(1);
+    let strips = total.div_ceil(STRIP_SECONDS).min(STRIPS_MAX);
+    let length = total.div_ceil(strips);
+    let mut lanes = run.members.clone();
+    for fault in &run.notes.faults {
+        if !lanes.contains(&fault.on) {
+            lanes.push(fault.on.clone());
+        }
+    }
+    let most = run.notes.seconds.iter().map(served).max().unwrap_or_default().max(1);
+    page.push_str(
+        "<section><h2>What broke, and who was served</h2><p class=\"about\">The curve counts \
+         operations that were acknowledged or read each second. Below it stand the master that \
+         led, and what was wrong with each process. Point at a bar for its term and times.</p>\
+         <div class=\"picture\">\n",
+    );
+    for begin in (0..total).step_by(usize::try_from(length).unwrap_or(usize::MAX)) {
+        Strip { run, lanes: &lanes, most, begin, length }.draw(page)?;
+    }
+    page.push_str("<ul class=\"legend\">");
+    for (class, name) in [
+        ("served", "operations a second"),
+        ("gap", "nobody served for 0.1 s or more"),
+        ("unknown", "calls without an answer"),
+        ("killed", "killed"),
+        ("stopped", "stopped"),
+        ("lines", "line cut, or one-way"),
+        ("slow", "line slow"),
+        ("dropped", "port dropped"),
+    ] {
+        write!(page, "<li><i class=\"{class}\"></i>{name}</li>")?;
+    }
+    page.push_str("</ul></div></section>\n");
+    Ok(())
+}
+
+fn served(second: &Second) -> u32 {
+    second.accepted + second.read
+}
+
+impl Strip<'_> {
+    fn x(&self, time: Duration) -> f64 {
+        let end = seconds(self.length);
+        let inside = (time.as_secs_f64() - seconds(self.begin)).clamp(0.0, end);
+        LEFT + inside / end * (WIDTH - LEFT)
+    }
+
+    /// Left and width of a bar; none when it lies in another strip.
+    fn bar(&self, span: Span) -> Option<(f64, f64)> {
+        let (begin, end) = (self.begin, self.begin + self.length);
+        let is_inside =
+            span.until.as_secs_f64() >= seconds(begin) && span.from.as_secs_f64() < seconds(end);
+        let left = self.x(span.from);
+        is_inside.then(|| (left, (self.x(span.until) - left).max(BAR_MIN)))
+    }
+
+    fn draw(&self, page: &mut String) -> fmt::Result {
+        let lanes = f64::from(u32::try_from(self.lanes.len() + 1).unwrap_or(u32::MAX));
+        let height = HEAD + CURVE + 8.0 + LANE * lanes + FOOT;
+        writeln!(
+            page,
+            "<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-label=\"{} to {}\">",
+            clock(self.begin),
+            clock(self.begin + self.length)
+        )?;
+        self.axis(page, height)?;
+        self.curve(page)?;
+        self.leaders(page)?;
+        self.faults(page)?;
+        page.push_str("</svg>\n");
+        Ok(())
+    }
+
+    fn axis(&self, page: &mut String, height: f64) -> fmt::Result {
+        let floor = HEAD + CURVE;
+        let bottom = height - FOOT;
+        let step = STEPS.into_iter().find(|step| self.length / step <= MARKS_MAX);
+        let step = step.unwrap_or(self.length);
+        let first = self.begin.next_multiple_of(step);
+        for time in (first..=self.begin + self.length).step_by(usize::try_from(step).unwrap_or(1)) {
+            let x = self.x(Duration::from_secs(time));
+            writeln!(
+                page,
+                "<line class=\"axis\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{HEAD}\" y2=\"{bottom}\"/>"
+            )?;
+            let anchor = if WIDTH - x < 16.0 { "end" } else { "middle" };
+            let y = height - 5.0;
+            let at = clock(time);
+            writeln!(page, "<text x=\"{x:.1}\" y=\"{y}\" text-anchor=\"{anchor}\">{at}</text>")?;
+        }
+        let x = LEFT - 8.0;
+        for (share, y) in [(self.most, HEAD + 9.0), (0, floor)] {
+            writeln!(page, "<text class=\"name\" x=\"{x}\" y=\"{y}\">{share}/s</text>")?;
+        }
+        for part in &self.run.parts {
+            let Some((left, width)) = self.bar(part.span) else { continue };
+            writeln!(
+                page,
+                "<line class=\"border\" x1=\"{left:.1}\" x2=\"{left:.1}\" y1=\"0\" \
+                 y2=\"{bottom}\"/>"
+            )?;
+            // About six units a letter; a name without room stands in the table.
+            let room = f64::from(u32::try_from(part.name.len()).unwrap_or(u32::MAX)) * 6.6 + 8.0;
+            if room < width {
+                let x = left + 5.0;
+                writeln!(page, "<text class=\"drill\" x=\"{x:.1}\" y=\"11\">{}</text>", part.name)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn curve(&self, page: &mut String) -> fmt::Result {
+        let floor = HEAD + CURVE;
+        for gap in &self.run.notes.gaps {
+            if let Some((left, width)) = self.bar(*gap) {
+                writeln!(
+                    page,
+                    "<rect class=\"gap\" x=\"{left:.1}\" y=\"{HEAD}\" width=\"{width:.1}\" \
+                     height=\"{CURVE}\"><title>nobody served for {}</title></rect>",
+                    spoken(gap.length())
+                )?;
+            }
+        }
+        let begin = usize::try_from(self.begin).unwrap_or(usize::MAX);
+        let count = usize::try_from(self.length).unwrap_or(usize::MAX);
+        let all = self.run.notes.seconds.iter().zip(0_u64..).skip(begin).take(count);
+        let mut path = format!("M{:.1} {floor}", self.x(Duration::from_secs(self.begin)));
+        let mut end = self.begin;
+        let mut unknown = String::new();
+        for (second, number) in all {
+            let (left, right) = (Duration::from_secs(number), Duration::from_secs(number + 1));
+            let y = floor - f64::from(served(second)) / f64::from(self.most) * (CURVE - 12.0);
+            write!(path, "L{:.1} {y:.1}L{:.1} {y:.1}", self.x(left), self.x(right))?;
+            if second.unknown > 0 {
+                let tall = f64::from(second.unknown).min(10.0);
+                writeln!(
+                    unknown,
+                    "<rect class=\"unknown\" x=\"{:.1}\" y=\"{:.1}\" width=\"2\" \
+                     height=\"{tall}\"><title>{} without an answer</title></rect>",
+                    self.x(left),
+                    floor - tall,
+                    second.unknown
+                )?;
+            }
+            end = number + 1;
+        }
+        let x = self.x(Duration::from_secs(end));
+        writeln!(page, "<path class=\"served\" d=\"{path}L{x:.1} {floor}Z\"/>{unknown}")
+    }
+
+    fn leaders(&self, page: &mut String) -> fmt::Result {
+        let top = HEAD + CURVE + 8.0;
+        lane(page, top, "leader")?;
+        for lead in &self.run.notes.leads {
+            let Some((left, width)) = self.bar(lead.span) else { continue };
+            let name = format!("master {}", lead.master);
+            let place = self.run.members.iter().position(|member| *member == name);
+            let class = LEADERS[place.unwrap_or(LEADERS.len() - 1).min(LEADERS.len() - 1)];
+            let title = format!("{name} led term {}, {}", lead.term, spoken(lead.span.length()));
+            rect(page, class, (left, width), top, &title)?;
+            let text = lead.master.to_string();
+            if width > 12.0 {
+                let (x, y) = (left + 4.0, top + 10.5);
+                writeln!(page, "<text class=\"inside\" x=\"{x:.1}\" y=\"{y:.1}\">{text}</text>")?;
+            }
+        }
+        Ok(())
+    }
+
+    fn faults(&self, page: &mut String) -> fmt::Result {
+        let mut top = HEAD + CURVE + 8.0 + LANE;
+        for name in self.lanes {
+            lane(page, top, name)?;
+            for fault in self.run.notes.faults.iter().filter(|fault| fault.on == *name) {
+                let until = if fault.is_open { self.run.took } else { fault.span.until };
+                let span = Span { until, ..fault.span };
+                let Some(bar) = self.bar(span) else { continue };
+                let title = format!("{name} {}, {}", fault.what, spoken(span.length()));
+                rect(page, class(&fault.what), bar, top, &title)?;
+            }
+            top += LANE;
+        }
+        Ok(())
+    }
+}
+
+/// Colour of a fault.
+pub(super) fn class(what: &str) -> &'static str {
+    match what {
+        "killed" => "killed",
+        "stopped" => "stopped",
+        "slow" => "slow",
+        "port dropped" => "dropped",
+        _ => "lines",
+    }
+}
+
+fn lane(page: &mut String, top: f64, name: &str) -> fmt::Result {
+    let (x, y, width) = (LEFT - 8.0, top + 11.0, WIDTH - LEFT);
+    let height = LANE - 3.0;
+    writeln!(
+        page,
+        "<text class=\"name\" x=\"{x}\" y=\"{y}\">{}</text><rect class=\"lane\" x=\"{LEFT}\" \
+         y=\"{top}\" width=\"{width}\" height=\"{height}\"/>",
+        Text(name)
+    )
+}
+
+fn rect(page: &mut String, class: &str, bar: (f64, f64), top: f64, title: &str) -> fmt::Result {
+    let height = LANE - 3.0;
+    writeln!(
+        page,
+        "<rect class=\"{class}\" x=\"{:.1}\" y=\"{top}\" width=\"{:.1}\" height=\"{height}\" \
+         rx=\"1.5\"><title>{}</title></rect>",
+        bar.0,
+        bar.1,
+        Text(title)
+    )
+}
+
+fn seconds(count: u64) -> f64 {
+    Duration::from_secs(count).as_secs_f64()
+}
+
+fn clock(seconds: u64) -> String {
+    format!("{}:{:02}", seconds / 60, seconds % 60)
+}
