@@ -4,7 +4,7 @@
 
 use std::process::ExitCode;
 
-use crate::cli::escape;
+use crate::cli::output::escape;
 
 /// How a line begins that is a detail of a failure and stays a line of its own.
 pub(crate) const DETAIL: &str = "  ";

@@ -9,18 +9,18 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::exit::Failure;
 use crate::flags::{Origins, Process};
-use crate::pages::Pages;
+use crate::huge_pages::Pages;
 
 mod bench;
 mod cli;
 mod dev;
 mod drill;
 mod exit;
-mod files;
+mod fd_limit;
 mod flags;
-mod interrupts;
-mod pages;
+mod huge_pages;
 mod progress;
+mod signals;
 mod telemetry;
 
 /// Most of what a master allocates lives for one call and is freed on another thread than the
@@ -87,28 +87,28 @@ fn run() -> Result<(), Failure> {
 }
 
 fn master(argv: &[String]) -> Result<(), Failure> {
-    pages::begin_small(Pages::Large);
+    huge_pages::begin_small(Pages::Large);
     let (flags, origins) = MASTER.parse::<master::config::Flags>(argv)?;
     let config = flags.into_config().map_err(|error| usage("master", &origins, error))?;
     let filter = telemetry::start(&telemetry::server_default())?;
     for exposure in config.exposures() {
         tracing::warn!("{exposure}");
     }
-    let open_files_max = files::raise_limit();
+    let open_files_max = fd_limit::raise_limit();
     if open_files_max < MASTER_FILES_MIN {
         tracing::warn!(open_files_max, "few files may be open: each agent and client needs one");
     }
     let verbosity = config.verbosity.clone();
     let runtime = runtime(&mut Builder::new_multi_thread())?;
     runtime.spawn(verbosity.follow(move |level| filter.raise(level)));
-    runtime.spawn(pages::follow_growth());
+    runtime.spawn(huge_pages::follow_growth());
     runtime
         .block_on(master::run(config))
         .map_err(|error| Failure::Refused(format!("master: {}", exit::chain(error))))
 }
 
 fn agent(argv: &[String]) -> Result<(), Failure> {
-    pages::begin_small(Pages::Small);
+    huge_pages::begin_small(Pages::Small);
     let (flags, origins) = AGENT.parse::<agent::config::Flags>(argv)?;
     let config = flags.into_config().map_err(|error| usage("agent", &origins, error))?;
     let filter = telemetry::start(&telemetry::server_default())?;

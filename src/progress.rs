@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crossterm::cursor::MoveToColumn;
 use crossterm::terminal::{Clear, ClearType};
 
-use crate::cli::escape;
+use crate::cli::output::escape;
 
 /// How long something takes before it is told of.
 const PATIENCE: Duration = Duration::from_millis(500);

@@ -9,7 +9,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, Registry, fmt, reload};
 
-use crate::cli::escape;
+use crate::cli::output::escape;
 use crate::exit::Failure;
 use crate::progress::Above;
 

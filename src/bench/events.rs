@@ -11,12 +11,12 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
+use super::agents::load::joined;
 use super::calls::{CYCLE, Reservation};
-use super::figures::{milliseconds, quantile};
-use super::load::joined;
-use super::processor;
+use super::connection::Connection;
+use super::cpu_time;
+use super::results::{milliseconds, quantile};
 use super::target::{Ground, Target};
-use super::wire::Connection;
 use crate::cli::Listing;
 use crate::exit::Failure;
 use crate::flags::Process;
@@ -152,7 +152,7 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
         listening.spawn(listen(stream, Arc::clone(&ear), number % LOOKS == 0));
         ears.push(ear);
     }
-    let (before, begin) = (processor::spent_by(&ground.pids), Instant::now());
+    let (before, begin) = (cpu_time::spent_by(&ground.pids), Instant::now());
     let events = load(flags, &ground, &leader, &agents[0]).await?;
     // The last call has its share of the time too, however soon it is answered.
     let planned = f64::from(events) / f64::from(flags.rate);
@@ -167,7 +167,7 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
     while ears.iter().any(|ear| missing(ear) > 0) && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let spent = processor::spent_by(&ground.pids).zip(before).map(|(now, then)| now - then);
+    let spent = cpu_time::spent_by(&ground.pids).zip(before).map(|(now, then)| now - then);
     let delays = |ear: &Arc<Ear>| {
         std::mem::take(&mut *ear.delays.lock().unwrap_or_else(PoisonError::into_inner))
     };

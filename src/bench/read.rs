@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use super::calls::{self, Verb};
-use super::drive::{self, Client};
-use super::figures::{self, Figures};
+use super::calls::Verb;
+use super::driver::Client;
+use super::results::Figures;
 use super::target::{Ground, Target};
+use super::{calls, driver, results};
 use crate::exit::Failure;
 use crate::flags::Process;
 
@@ -50,7 +51,7 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     }
     let refused = |error: String| Failure::Refused(format!("bench read: {error}"));
     let runs = measure(&flags).await.map_err(refused)?;
-    figures::listing(&runs).print(flags.target.output)?;
+    results::listing(&runs).print(flags.target.output)?;
     super::end("bench read", &runs)
 }
 
@@ -88,5 +89,5 @@ async fn measure_once(
         Client { cycle: vec![ground.identity.get(&address, &path)], address, expected: 200 }
     };
     let clients = (0..count).map(client).collect();
-    drive::drive(clients, Duration::from_secs(flags.seconds.into()), 1, ground.pids.clone()).await
+    driver::drive(clients, Duration::from_secs(flags.seconds.into()), 1, ground.pids.clone()).await
 }

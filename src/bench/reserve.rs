@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::calls::{self, CYCLE, Reservation, Verb};
-use super::drive::{self, Client};
-use super::figures::{self, Figures};
-use super::stream::{self, Bundle, Load};
+use super::calls::{CYCLE, Reservation, Verb};
+use super::driver::Client;
+use super::results::Figures;
+use super::stream::{Bundle, Load};
 use super::target::{Ground, Target};
+use super::{calls, driver, results, stream};
 use crate::exit::Failure;
 use crate::flags::Process;
 
@@ -73,7 +74,7 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     }
     let refused = |error: String| Failure::Refused(format!("bench reserve: {error}"));
     let runs = measure(&flags).await.map_err(refused)?;
-    figures::listing(&runs).print(flags.target.output)?;
+    results::listing(&runs).print(flags.target.output)?;
     super::end("bench reserve", &runs)
 }
 
@@ -130,7 +131,7 @@ async fn measure_once(
         Client { address: leader.clone(), cycle, expected: 202 }
     };
     let clients = (0..count).map(client).collect();
-    drive::drive(clients, time, flags.batch.into(), ground.pids.clone()).await
+    driver::drive(clients, time, flags.batch.into(), ground.pids.clone()).await
 }
 
 fn request(reservation: &Reservation, verb: Verb, flags: &Flags) -> (String, Value) {

@@ -19,9 +19,9 @@ use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
 use super::calls::{CYCLE, Reservation, Verb};
-use super::drive::{Meter, REST};
-use super::figures::{Figures, Seen};
-use super::wire::Identity;
+use super::connection::Identity;
+use super::driver::{Meter, REST};
+use super::results::{Figures, Seen};
 
 /// Messages of a client that may wait to be sent.
 const MESSAGES: usize = 1;

@@ -10,7 +10,7 @@ use chaos::client::{Credential, trusted_file, wait};
 use chaos::cluster::{Cluster, Member};
 use serde_json::Value;
 
-use super::wire::{Connection, Identity};
+use super::connection::{Connection, Identity};
 use crate::cli::Output;
 
 /// Where a cluster is looked for when nothing is said.

@@ -7,8 +7,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::client::Client;
-use super::output::{Output, Screen, print};
-use super::table;
+use super::output::{Output, Screen, print, table};
 use super::watch::Watch;
 use crate::exit::Failure;
 

@@ -9,10 +9,10 @@ use clap::{Args, ValueEnum};
 use resources::format::parse;
 use serde_json::{Value, json};
 
-use super::call::{Key, Mutating};
-use super::client::Client;
-use super::output::{Output, print, print_data, print_line};
-use super::{escape, refusal, resource};
+use super::client::call::{Key, Mutating};
+use super::client::{Client, error};
+use super::output::{Output, escape, print, print_data, print_line};
+use super::resource;
 use crate::exit::{DETAIL, Failure};
 use crate::progress::Progress;
 
@@ -196,7 +196,7 @@ pub(super) fn show_dry_run(answer: &Value, output: Output) -> Result<(), Failure
     };
     let reports: Vec<String> = failing
         .iter()
-        .filter_map(|check| Some(refusal::report(status(check), check.as_object()?)))
+        .filter_map(|check| Some(error::report(status(check), check.as_object()?)))
         .collect();
     let text = format!(
         "dry run: {} of the checks would fail: {}",

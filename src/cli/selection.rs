@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use super::call::query;
 use super::client::Client;
-use super::{agent, operation};
+use super::client::call::query;
+use super::commands::{agent, operation};
 use crate::exit::Failure;
 
 /// The field of all entries that lie on an agent.

@@ -9,8 +9,8 @@ use crossterm::cursor::MoveTo;
 use crossterm::terminal::{Clear, ClearType};
 
 use super::client::Client;
-use super::output::{Reader, Screen, print, print_raw, printable};
-use super::{escape, mutation};
+use super::mutation;
+use super::output::{Reader, Screen, escape, print, print_raw, printable};
 use crate::exit::Failure;
 
 /// The shortest time between two looks.

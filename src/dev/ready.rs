@@ -9,7 +9,7 @@ use chaos::cluster::{Cluster, Member};
 use serde_json::Value;
 
 use super::refused;
-use crate::cli::table;
+use crate::cli::output::table;
 use crate::exit::Failure;
 
 /// How long a start may take: elections and registrations are a matter of a second or two.

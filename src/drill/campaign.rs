@@ -20,8 +20,8 @@ use crate::cli;
 use crate::dev;
 use crate::exit::Failure;
 use crate::flags::Process;
-use crate::interrupts::Interrupts;
 use crate::progress::Progress;
+use crate::signals::Interrupts;
 
 /// How long the monitor waits for a master.
 const LOOK_TIME: Duration = Duration::from_millis(500);

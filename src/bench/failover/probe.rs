@@ -8,8 +8,8 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use crate::bench::calls::{Reservation, Verb};
+use crate::bench::connection::Connection;
 use crate::bench::target::Ground;
-use crate::bench::wire::Connection;
 
 /// Without an accepted call for so long the cluster counts as lost.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -3,7 +3,7 @@
 use reqwest::StatusCode;
 use serde_json::Value;
 
-use super::{Attempt, Client, Request, SILENCE, refusal};
+use super::{Attempt, Client, Request, SILENCE, error};
 
 impl Client {
     /// From now on these members are asked too, when those that were given do not answer.
@@ -27,7 +27,7 @@ impl Client {
         let url = self.url(address, path);
         match self.attempt(&url, &Request::get(path), Some(SILENCE)).await {
             Attempt::Answered(answer) if answer.status == StatusCode::OK => Ok(answer.body),
-            Attempt::Answered(answer) => Err(refusal::text(answer.status, &answer.body)),
+            Attempt::Answered(answer) => Err(error::text(answer.status, &answer.body)),
             Attempt::Redirected(to) => Err(format!("redirects to {to}")),
             Attempt::NoLeader(text)
             | Attempt::Busy(text)

@@ -5,8 +5,8 @@ use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, LINK};
 use serde_json::Value;
 
-use super::super::call::query;
-use super::{Client, Request, json, refusal};
+use super::call::query;
+use super::{Client, Request, error, json};
 use crate::exit::Failure;
 
 /// How many entries a page has.
@@ -20,7 +20,7 @@ impl Client {
         while let Some(path) = next {
             let answer = self.send(&Request::get(&path)).await?;
             if answer.status != StatusCode::OK {
-                return Err(refusal::failure(answer.status, &answer.body));
+                return Err(error::failure(answer.status, &answer.body));
             }
             let Value::Array(page) = json(&path, &answer)? else {
                 return Err(Failure::Refused(format!("{path}: the answer is no list")));

@@ -5,7 +5,7 @@ use reqwest::header::LOCATION;
 use reqwest::{Method, Response, StatusCode};
 use serde_json::Value;
 
-use super::{Client, SILENCE, absolute, cause, refusal};
+use super::{Client, SILENCE, absolute, cause, error};
 use crate::exit::Failure;
 
 /// What one master says.
@@ -67,9 +67,9 @@ impl Client {
                 let body = response.bytes().await.unwrap_or_default();
                 match status {
                     StatusCode::SERVICE_UNAVAILABLE => {
-                        Ok(Opened::Nowhere(refusal::text(status, &body)))
+                        Ok(Opened::Nowhere(error::text(status, &body)))
                     }
-                    _ => Err(refusal::failure(status, &body)),
+                    _ => Err(error::failure(status, &body)),
                 }
             }
         }

@@ -1,0 +1,174 @@
+//! What an operator does to the emulated agents: reservations by transactions, and calls through a
+//! change of leader. Next: `tasks.rs`.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use chaos::client::{Client, Outcome, wait};
+use serde_json::{Value, json};
+use tokio::runtime::Builder;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::bench::calls::{ROLE, Reservation, Verb};
+
+/// Operations in one transaction, below the limit of the masters.
+const OPERATIONS: usize = 500;
+
+/// Numbers of the keys of this process's calls.
+static KEYS: AtomicU64 = AtomicU64::new(0);
+
+/// Transactions in flight.
+const IN_FLIGHT: usize = 8;
+
+/// Without an answer or an event for so long the cluster counts as stuck.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// A reservation under a label of its own.
+fn labelled(agent_id: &str, label: String) -> Reservation {
+    Reservation { agent_id: agent_id.to_owned(), label: Some(label), principal: Some(ROLE.into()) }
+}
+
+/// Reserves on every agent once for each of these numbers, which is its label.
+pub(crate) async fn reservations(
+    client: &Client,
+    masters: &[String],
+    agents: &[String],
+    numbers: Range<usize>,
+) -> Result<(), String> {
+    let mut all = agents
+        .iter()
+        .flat_map(|id| numbers.clone().map(move |number| labelled(id, number.to_string())))
+        .map(|reservation| reservation.member(Verb::Reserve))
+        .peekable();
+    let mut calls = JoinSet::new();
+    while all.peek().is_some() {
+        let operations: Vec<Value> = all.by_ref().take(OPERATIONS).collect();
+        if calls.len() >= IN_FLIGHT {
+            joined(calls.join_next().await)?;
+        }
+        let (client, masters) = (client.clone(), masters.to_vec());
+        let body = json!({"operations": operations});
+        calls.spawn(async move {
+            commit(&client, (&masters, &masters[0]), "/api/v1/transaction", &body).await.map(drop)
+        });
+    }
+    while let Some(ended) = calls.join_next().await {
+        joined(Some(ended))?;
+    }
+    Ok(())
+}
+
+type Ended = Result<Result<(), String>, tokio::task::JoinError>;
+
+pub(crate) fn joined(ended: Option<Ended>) -> Result<(), String> {
+    ended.map_or(Ok(()), |ended| ended.map_err(|error| error.to_string())?)
+}
+
+/// Makes a call at whoever leads, under a key, until there is an answer: a busy cluster may be
+/// without a leader for a while, and a leader may die with the call. Gives who answered.
+async fn commit(
+    client: &Client,
+    (masters, first): (&[String], &str),
+    path: &str,
+    body: &Value,
+) -> Result<String, String> {
+    let begin = Instant::now();
+    let number = KEYS.fetch_add(1, Ordering::Relaxed);
+    let key = format!("bench-{}-{number}", std::process::id());
+    let mut target = first.to_owned();
+    for attempt in 1.. {
+        let answer = client.send_keyed(&target, path, &key, body).await;
+        let next = || masters[attempt % masters.len()].clone();
+        match answer {
+            Outcome::Accepted => break,
+            Outcome::NotExecuted { leader } if begin.elapsed() < SILENCE_MAX => {
+                target = leader.unwrap_or_else(next);
+                wait::pause().await;
+            }
+            Outcome::Unknown { .. } if begin.elapsed() < SILENCE_MAX => {
+                target = next();
+                wait::pause().await;
+            }
+            other => return Err(format!("{path}: {other:?}")),
+        }
+    }
+    Ok(target)
+}
+
+/// Time between two calls of an operator during a storm, whatever became of those before.
+const CALL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Calls of an operator that nobody has answered, at most.
+const CALLS_OPEN_MAX: usize = 1_000;
+
+/// When a call began, and how long it took.
+type Call = (Duration, Duration);
+
+/// An operator who goes on through a change of leader.
+pub(crate) struct Storm {
+    calls: tokio::task::JoinHandle<Result<Vec<Call>, String>>,
+    stop: watch::Sender<bool>,
+}
+
+impl Storm {
+    /// Begins to reserve on one agent after the other: on a thread and on connections of its own,
+    /// or its calls would wait behind the emulated agents of this process.
+    pub(crate) fn start(client: &Client, masters: &[String], ids: &[String]) -> Self {
+        let (stop, stopped) = watch::channel(false);
+        let (client, masters, ids) = (client.within(SILENCE_MAX), masters.to_vec(), ids.to_vec());
+        let calls = tokio::task::spawn_blocking(move || {
+            let client = client.map_err(|error| format!("{error:#}"))?;
+            let runtime = Builder::new_current_thread().enable_all().build();
+            let runtime = runtime.map_err(|error| error.to_string())?;
+            runtime.block_on(reserve_on(client, masters, ids, stopped))
+        });
+        Self { calls, stop }
+    }
+
+    /// Ends it; every call that was made, with its time from the beginning.
+    pub(crate) async fn end(self) -> Result<Vec<Call>, String> {
+        self.stop.send_replace(true);
+        self.calls.await.map_err(|error| error.to_string())?
+    }
+}
+
+async fn reserve_on(
+    client: Client,
+    masters: Vec<String>,
+    ids: Vec<String>,
+    stopped: watch::Receiver<bool>,
+) -> Result<Vec<Call>, String> {
+    let begin = Instant::now();
+    let mut ticks = tokio::time::interval(CALL_INTERVAL);
+    let mut calls: JoinSet<Result<Call, String>> = JoinSet::new();
+    let mut number = 0;
+    let mut done = Vec::new();
+    let leader = watch::Sender::new(masters[0].clone());
+    // Also ends when the bench has failed and nobody is left to say so.
+    while matches!(stopped.has_changed(), Ok(false)) {
+        ticks.tick().await;
+        while let Some(call) = calls.try_join_next() {
+            done.push(call.map_err(|error| error.to_string())??);
+        }
+        if calls.len() >= CALLS_OPEN_MAX {
+            continue;
+        }
+        let id = &ids[number * 7919 % ids.len()];
+        let body = labelled(id, format!("storm-{number}")).call(Verb::Reserve);
+        let (client, masters, leader) = (client.clone(), masters.clone(), leader.clone());
+        number += 1;
+        calls.spawn(async move {
+            let begun = begin.elapsed();
+            let known = leader.borrow().clone();
+            leader.send_replace(commit(&client, (&masters, &known), "/api/v1", &body).await?);
+            Ok((begun, begin.elapsed().saturating_sub(begun)))
+        });
+    }
+    while let Some(call) = calls.join_next().await {
+        done.push(call.map_err(|error| error.to_string())??);
+    }
+    done.sort_unstable();
+    Ok(done)
+}

@@ -1,0 +1,38 @@
+//! What a step of a bench costs a process of this machine, in memory and processor time. Must not
+//! know the step. Next: `processor.rs`.
+
+use std::time::Duration;
+
+use crate::bench::cpu_time;
+use crate::huge_pages;
+
+/// A process as it was before a step.
+pub(crate) struct Meter {
+    pid: u32,
+    /// Its resident memory.
+    pub(super) kibibytes: u64,
+    spent: Duration,
+}
+
+impl Meter {
+    pub(crate) fn start(pid: u32) -> Result<Self, String> {
+        let kibibytes = huge_pages::kibibytes(&pid.to_string(), "VmRSS")?;
+        let spent = cpu_time::spent(pid).ok_or_else(|| format!("process {pid} has ended"))?;
+        Ok(Self { pid, kibibytes, spent })
+    }
+
+    /// KiB of memory, and processor time, that it has taken since.
+    pub(crate) fn read(&self) -> Result<(u64, Duration), String> {
+        let now = Self::start(self.pid)?;
+        Ok((now.kibibytes.saturating_sub(self.kibibytes), now.spent.saturating_sub(self.spent)))
+    }
+
+    /// The same for each of so many things, in words; none when there were none.
+    pub(super) fn for_each(&self, count: usize, noun: &str) -> Result<Option<String>, String> {
+        let (grown, spent) = self.read()?;
+        Ok((grown * 1024).checked_div(count as u64).map(|bytes| {
+            let micros = spent.as_micros() / count as u128;
+            format!("{bytes} B and {micros} µs per {noun}")
+        }))
+    }
+}

@@ -1,0 +1,62 @@
+//! Frameworks that decline whatever they are offered and refuse nothing, so that each run of the
+//! allocator has all agents to share out among all of them. Next: `agents.rs`.
+
+use chaos::client::Client;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use super::{load, tasks};
+
+/// The frameworks. The masters remove them when this is dropped.
+pub(crate) struct Decliners {
+    frameworks: JoinSet<Result<(), String>>,
+    declined: mpsc::Receiver<usize>,
+}
+
+impl Decliners {
+    /// So many at the leader, each in a role of its own.
+    pub(crate) async fn subscribe(
+        client: &Client,
+        address: &str,
+        count: usize,
+    ) -> Result<Self, String> {
+        let (mut frameworks, (tell, declined)) = (JoinSet::new(), mpsc::channel(1));
+        for number in 0..count {
+            let role = format!("decliner-{number}");
+            let (id, mut stream) = tasks::subscribe(client, address, (&role, None), 0).await?;
+            let (client, tell) = (client.clone(), tell.clone());
+            frameworks.spawn(async move {
+                loop {
+                    let event = tasks::next(&mut stream).await?;
+                    let Some(offers) = event["offers"]["offers"].as_array() else { continue };
+                    tell.send(offers.len()).await.map_err(|error| error.to_string())?;
+                    // One that is not answered is seen by what does not follow.
+                    client
+                        .schedule(&stream.address, &stream.stream_id, &decline(&id, offers))
+                        .await;
+                }
+            });
+        }
+        Ok(Self { frameworks, declined })
+    }
+
+    /// Goes on for so many offers at least; gives how many they were.
+    pub(super) async fn decline(&mut self, offers: usize) -> Result<usize, String> {
+        let mut sum = 0;
+        while sum < offers {
+            tokio::select! {
+                Some(count) = self.declined.recv() => sum += count,
+                Some(ended) = self.frameworks.join_next() => load::joined(Some(ended))?,
+                () = chaos::client::wait::some(load::SILENCE_MAX) => return Err("no more offers".into()),
+            }
+        }
+        Ok(sum)
+    }
+}
+
+fn decline(framework_id: &str, offers: &[Value]) -> Value {
+    let ids: Vec<&Value> = offers.iter().map(|offer| &offer["id"]).collect();
+    json!({"type": "DECLINE", "framework_id": {"value": framework_id},
+        "decline": {"offer_ids": ids, "filters": {"refuse_seconds": 0}}})
+}

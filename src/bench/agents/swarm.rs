@@ -1,0 +1,130 @@
+//! A swarm of emulated agents: starts them, and knows which are registered and when they were.
+//! Next: `load.rs`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use agent::config::Address;
+use agent::{Lines, Place, Told};
+use chaos::client::wait;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::AGENT;
+use crate::exit::Failure;
+
+/// What each agent has: room for any number of reservations and tasks of a bench.
+const RESOURCES: &str = "cpus:64;mem:65536;disk:1048576;ports:[31000-32000]";
+
+/// How long all of them may take to register.
+const DEADLINE: Duration = Duration::from_secs(600);
+
+/// One agent, as seen from outside.
+#[derive(Debug, Default)]
+struct Seen {
+    /// How often it was registered.
+    registrations: AtomicU32,
+    /// When it was last, in microseconds since the swarm began.
+    at_us: AtomicU64,
+}
+
+/// All emulated agents.
+pub(crate) struct Swarm {
+    seen: Arc<Vec<Seen>>,
+    begun: Instant,
+    stop: watch::Sender<bool>,
+    agents: JoinSet<Result<(), String>>,
+}
+
+impl Swarm {
+    /// Starts `count` agents at once, on no more than so many connections.
+    pub(crate) fn start(
+        count: usize,
+        connections: usize,
+        masters: &[String],
+    ) -> Result<Self, Failure> {
+        let config = Arc::new(config(masters)?);
+        let sharing = count.div_ceil(connections.max(1)).max(1);
+        let mut lines = Arc::default();
+        let seen: Arc<Vec<Seen>> = Arc::new((0..count).map(|_| Seen::default()).collect());
+        let begun = Instant::now();
+        let stop = watch::Sender::new(false);
+        let mut agents = JoinSet::new();
+        for number in 0..count {
+            if number % sharing == 0 {
+                lines = Arc::default();
+            }
+            let place = place(number, Arc::clone(&lines));
+            let seen = Arc::clone(&seen);
+            let tell = move |told| match told {
+                Told::Registered => {
+                    let at = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
+                    seen[number].at_us.store(at, Ordering::Relaxed);
+                    seen[number].registrations.fetch_add(1, Ordering::Release);
+                }
+                // The others belong to agents with a disk.
+                Told::Lost | Told::Fenced(_) | Told::Ended(_) | Told::Reported(_) => {}
+            };
+            agents.spawn(agent::emulate(Arc::clone(&config), place, tell, stop.subscribe()));
+        }
+        Ok(Self { seen, begun, stop, agents })
+    }
+
+    /// How often each agent was registered so far.
+    pub(super) fn registrations(&self) -> Vec<u32> {
+        self.seen.iter().map(|seen| seen.registrations.load(Ordering::Acquire)).collect()
+    }
+
+    /// Waits until every agent was registered once more than in `before`; gives the times from
+    /// `since`, in order.
+    pub(super) async fn registered(
+        &mut self,
+        before: &[u32],
+        since: Instant,
+    ) -> Result<Vec<Duration>, String> {
+        let waited = wait::until("all agents are registered", DEADLINE, async || {
+            if let Some(ended) = self.agents.try_join_next() {
+                return Ok(Err(format!("an agent ended: {ended:?}")));
+            }
+            let now = self.registrations();
+            let missing = now.iter().zip(before).filter(|(now, before)| now <= before).count();
+            if missing == 0 { Ok(Ok(())) } else { Err(format!("{missing} are not")) }
+        })
+        .await;
+        waited.map_err(|error| format!("{error:#}"))??;
+        let at =
+            |seen: &Seen| self.begun + Duration::from_micros(seen.at_us.load(Ordering::Relaxed));
+        let mut times: Vec<Duration> =
+            self.seen.iter().map(|seen| at(seen).saturating_duration_since(since)).collect();
+        times.sort_unstable();
+        Ok(times)
+    }
+
+    /// Ends all agents.
+    pub(crate) async fn end(mut self) {
+        self.stop.send_replace(true);
+        while self.agents.join_next().await.is_some() {}
+    }
+}
+
+/// The settings of all agents, by the flags of a real one.
+fn config(masters: &[String]) -> Result<agent::Config, Failure> {
+    let argv = [
+        format!("--master={}", masters.join(",")),
+        "--listen=127.0.0.1:0".to_owned(),
+        "--hostname=emulated".to_owned(),
+        "--work-dir=none".to_owned(),
+        format!("--resources={RESOURCES}"),
+    ];
+    let (flags, _) = AGENT.parse::<agent::Flags>(&argv)?;
+    flags.into_config().map_err(|error| Failure::Usage(format!("bench agents: {error}")))
+}
+
+/// Each agent has an address of its own, where nobody listens.
+fn place(number: usize, lines: Arc<Lines>) -> Place {
+    let (high, low) = (number / 250, number % 250 + 1);
+    let host = format!("10.{}.{}.{low}", high / 250, high % 250);
+    let advertise = Address { host, port: 5051 };
+    Place { hostname: format!("emulated-{number}"), advertise, lines, home: None }
+}

@@ -1,0 +1,275 @@
+//! The tasks of the emulated agents, by a framework that takes every offer once and follows the
+//! leader. Next: `agents.rs`.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use chaos::client::scheduler::{Subscribed, Subscription};
+use chaos::client::{Client, wait};
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::load::SILENCE_MAX;
+use crate::bench::calls::ROLE;
+
+/// Calls of the framework in flight.
+const CALLS: usize = 64;
+
+/// Tasks that are launched and not acknowledged: half of what a stream may have waiting.
+const TASKS_ON_THEIR_WAY: usize = 8_000;
+
+/// How long the masters keep the tasks without their framework, in seconds.
+const FAILOVER_SECONDS: u32 = 3_600;
+
+/// The framework of the tasks.
+pub(crate) struct Tasks {
+    client: Client,
+    masters: Vec<String>,
+    framework_id: String,
+    stream: Box<Subscription>,
+    permits: Arc<Semaphore>,
+}
+
+impl Tasks {
+    /// A framework at whoever leads.
+    pub(crate) async fn subscribe(client: &Client, masters: Vec<String>) -> Result<Self, String> {
+        let (framework_id, stream) = at_leader(client, &masters, None).await?;
+        let permits = Arc::new(Semaphore::new(CALLS));
+        Ok(Self { client: client.clone(), masters, framework_id, stream, permits })
+    }
+
+    /// Starts `each` tasks on each of `agents` agents, and waits until all run and every word of
+    /// them is acknowledged. Gives how often the stream has ended meanwhile.
+    pub(super) async fn launch(&mut self, agents: usize, each: usize) -> Result<usize, String> {
+        let (mut progress, mut ends) = (Progress { each, ..Progress::default() }, 0);
+        let mut calls: JoinSet<Called> = JoinSet::new();
+        while progress.acknowledged < agents * each {
+            tokio::select! {
+                event = next_or_end(&mut self.stream) => match event? {
+                    Some(event) => {
+                        if let Some((called, acknowledge)) = progress.heard(&event)? {
+                            self.send(&mut calls, called, acknowledge);
+                        }
+                    }
+                    None => {
+                        let id = Some(self.framework_id.as_str());
+                        (_, self.stream) = at_leader(&self.client, &self.masters, id).await?;
+                        progress.lose_leader();
+                        ends += 1;
+                    }
+                },
+                Some(called) = calls.join_next() => match called {
+                    Ok(Called::Acknowledge) => progress.acknowledged += 1,
+                    Ok(Called::Other) => {}
+                    Err(error) => return Err(error.to_string()),
+                },
+            }
+            while let Some(accept) = progress.next_accept() {
+                self.send(&mut calls, Called::Other, accept);
+            }
+        }
+        Ok(ends)
+    }
+
+    fn send(&self, calls: &mut JoinSet<Called>, called: Called, mut call: Value) {
+        call["framework_id"] = json!({"value": self.framework_id});
+        let (client, permits) = (self.client.clone(), Arc::clone(&self.permits));
+        let (address, stream_id) = (self.stream.address.clone(), self.stream.stream_id.clone());
+        calls.spawn(async move {
+            // Never closed.
+            let _permit = permits.acquire().await;
+            // One that is not answered is seen by what does not follow.
+            let _outcome = client.schedule(&address, &stream_id, &call).await;
+            called
+        });
+    }
+}
+
+/// Which call came to its end.
+#[derive(Debug, Clone, Copy)]
+enum Called {
+    /// The first acknowledgement of a task.
+    Acknowledge,
+    Other,
+}
+
+/// How far the launching is.
+#[derive(Debug, Default)]
+struct Progress {
+    /// Tasks for each agent.
+    each: usize,
+    offers: VecDeque<Value>,
+    /// Agents that have their tasks, or will.
+    done: BTreeSet<String>,
+    /// Those of them on which one runs.
+    begun: BTreeSet<String>,
+    running: BTreeSet<String>,
+    acknowledged: usize,
+}
+
+impl Progress {
+    /// The answer to the oldest offer. Offers wait while many tasks are on their way.
+    fn next_accept(&mut self) -> Option<Value> {
+        if self.done.len() * self.each >= self.acknowledged + TASKS_ON_THEIR_WAY {
+            return None;
+        }
+        let offer = self.offers.pop_front()?;
+        let agent_id = agent_of(&offer);
+        let tasks = if self.done.insert(agent_id.to_owned()) { self.each } else { 0 };
+        Some(accept(&offer, agent_id, tasks))
+    }
+
+    /// Its offers are void, and any ACCEPT may have been lost with it. One is carried out whole or
+    /// not at all, and a task that is launched twice is refused.
+    fn lose_leader(&mut self) {
+        self.offers.clear();
+        self.done.clone_from(&self.begun);
+    }
+
+    /// Takes an event; gives the acknowledgement that it asks for.
+    fn heard(&mut self, event: &Value) -> Result<Option<(Called, Value)>, String> {
+        match event["type"].as_str().unwrap_or_default() {
+            "OFFERS" => {
+                let offers = event["offers"]["offers"].as_array().into_iter().flatten();
+                // Of tens of thousands that wait, no more than what an ACCEPT names.
+                let names =
+                    |offer: &Value| json!({"id": offer["id"], "agent_id": offer["agent_id"]});
+                self.offers.extend(offers.map(names));
+                Ok(None)
+            }
+            "UPDATE" => {
+                let status = &event["update"]["status"];
+                if status["message"].as_str().is_some_and(|text| text.contains("duplicate ID")) {
+                    return Ok(None);
+                }
+                if status["state"] != "TASK_RUNNING" {
+                    return Err(format!("a task does not run: {status}"));
+                }
+                if self.begun.insert(agent_of(status).to_owned()) {
+                    self.done.insert(agent_of(status).to_owned());
+                }
+                let is_new = self.running.insert(status["task_id"]["value"].to_string());
+                let body = json!({"agent_id": status["agent_id"],
+                    "task_id": status["task_id"], "uuid": status["uuid"]});
+                let call = json!({"type": "ACKNOWLEDGE", "acknowledge": body});
+                Ok(Some((if is_new { Called::Acknowledge } else { Called::Other }, call)))
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+fn agent_of(message: &Value) -> &str {
+    message["agent_id"]["value"].as_str().unwrap_or_default()
+}
+
+/// Subscribes at whoever leads by now, on a machine that may be too busy for one leader.
+async fn at_leader(
+    client: &Client,
+    masters: &[String],
+    id: Option<&str>,
+) -> Result<(String, Box<Subscription>), String> {
+    let mut addresses = masters.iter().cycle();
+    let waited = wait::until("a framework is subscribed", SILENCE_MAX, async || {
+        let address = addresses.next().ok_or("no master")?;
+        subscribe(client, address, (ROLE, id), FAILOVER_SECONDS).await
+    });
+    waited.await.map_err(|error| format!("{error:#}"))
+}
+
+/// A framework of a role, a new one unless it has an id: its id and its stream.
+pub(crate) async fn subscribe(
+    client: &Client,
+    address: &str,
+    (role, id): (&str, Option<&str>),
+    failover_seconds: u32,
+) -> Result<(String, Box<Subscription>), String> {
+    let mut call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": {
+        "user": "root", "name": "bench", "principal": ROLE, "roles": [role],
+        "checkpoint": true, "failover_timeout": failover_seconds,
+        "capabilities": [{"type": "MULTI_ROLE"}, {"type": "RESERVATION_REFINEMENT"},
+            {"type": "PARTITION_AWARE"}]}}});
+    if let Some(id) = id {
+        call["framework_id"] = json!({"value": id});
+        call["subscribe"]["framework_info"]["id"] = json!({"value": id});
+    }
+    let mut stream = match client.subscribe(address, &call).await {
+        Subscribed::Open(stream) => stream,
+        other => return Err(format!("SUBSCRIBE: {other:?}")),
+    };
+    let event = next(&mut stream).await?;
+    let id = event["subscribed"]["framework_id"]["value"].as_str();
+    let framework_id = id.ok_or_else(|| format!("SUBSCRIBE: {event}"))?.to_owned();
+    Ok((framework_id, stream))
+}
+
+/// The next event of a stream that must not end.
+pub(crate) async fn next(stream: &mut Subscription) -> Result<Value, String> {
+    next_or_end(stream).await?.ok_or_else(|| "the stream of the framework ended".to_owned())
+}
+
+async fn next_or_end(stream: &mut Subscription) -> Result<Option<Value>, String> {
+    match timeout(SILENCE_MAX, stream.next()).await {
+        Ok(event) => event.map_err(|error| format!("{error:#}")),
+        Err(_) => Err(format!("no event for {} s", SILENCE_MAX.as_secs())),
+    }
+}
+
+/// ACCEPT with so many tasks; with none it gives the offer back for good.
+fn accept(offer: &Value, agent_id: &str, tasks: usize) -> Value {
+    let tasks: Vec<Value> = (0..tasks)
+        .map(|number| {
+            json!({
+                "name": "t",
+                "task_id": {"value": format!("{agent_id}-{number}")},
+                "agent_id": {"value": agent_id},
+                "resources": [scalar("cpus", 0.1), scalar("mem", 32.0)],
+                "command": {"value": "sleep 86400"},
+            })
+        })
+        .collect();
+    let operations = match tasks.is_empty() {
+        true => json!([]),
+        false => json!([{"type": "LAUNCH", "launch": {"task_infos": tasks}}]),
+    };
+    json!({"type": "ACCEPT", "accept": {"offer_ids": [offer["id"]], "operations": operations,
+        "filters": {"refuse_seconds": 86_400.0}}})
+}
+
+fn scalar(name: &str, value: f64) -> Value {
+    json!({"name": name, "type": "SCALAR", "scalar": {"value": value}})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn offer_all(progress: &mut Progress) -> Vec<usize> {
+        let offers = ["a", "b"].map(|id| json!({"id": {"value": id}, "agent_id": {"value": id}}));
+        progress.heard(&json!({"type": "OFFERS", "offers": {"offers": offers}})).unwrap();
+        let tasks = |call: Value| {
+            call["accept"]["operations"][0]["launch"]["task_infos"].as_array().map_or(0, Vec::len)
+        };
+        std::iter::from_fn(|| progress.next_accept()).map(tasks).collect()
+    }
+
+    fn update(agent_id: &str, state: &str, message: &str) -> Value {
+        json!({"type": "UPDATE", "update": {"status": {"state": state, "message": message,
+            "agent_id": {"value": agent_id}, "task_id": {"value": format!("{agent_id}-0")}}}})
+    }
+
+    #[test]
+    fn a_new_leader_is_asked_for_the_tasks_that_nothing_was_heard_of() {
+        let mut progress = Progress { each: 2, ..Progress::default() };
+        assert_eq!(offer_all(&mut progress), [2, 2]);
+        assert_eq!(offer_all(&mut progress), [0, 0]);
+        progress.heard(&update("a", "TASK_RUNNING", "")).unwrap();
+        progress.lose_leader();
+        assert_eq!(offer_all(&mut progress), [0, 2]);
+        let twice = update("b", "TASK_ERROR", "task has the duplicate ID 'b-0'");
+        assert!(progress.heard(&twice).unwrap().is_none(), "the old leader had launched it");
+        assert!(progress.heard(&update("b", "TASK_ERROR", "too large")).is_err());
+    }
+}

@@ -1,0 +1,205 @@
+//! Clusters with a name: a file of the user's keeps the flags that each is asked with. A context
+//! counts when `--context` names it, or when it is the current one and no master is named. What
+//! stands on the command line goes before it, and it goes before the environment.
+//! Next: `context/commands.rs`.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use toml::{Table, Value};
+
+use super::target::is_typed;
+use crate::exit::Failure;
+use crate::flags::{Origins, texts};
+
+pub(crate) use crate::cli::commands::context::{Command, run};
+
+/// Flags that a context may keep. A secret stands in a file of its own.
+pub(crate) const FLAGS: [&str; 6] =
+    ["master", "principal", "credential", "tls-ca", "tls-cert", "tls-key"];
+/// Those that say who asks: they come from one place.
+const IDENTITY: [&str; 3] = ["principal", "secret", "credential"];
+
+/// Where the contexts stand in the file, each as a table.
+pub(crate) const CONTEXTS: &str = "context";
+/// The name of the one that counts when none is asked for.
+pub(crate) const CURRENT: &str = "current";
+
+/// The user's file, as it is.
+#[derive(Debug)]
+pub(crate) struct File {
+    pub(crate) path: PathBuf,
+    pub(crate) text: String,
+    pub(crate) table: Table,
+}
+
+impl File {
+    /// Reads it. One that is missing is empty.
+    pub(crate) fn read() -> Result<Self, Failure> {
+        let path = path()?;
+        let text = match fs::read_to_string(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+            Err(error) => return Err(Failure::Usage(format!("{}: {error}", path.display()))),
+        };
+        Self::parse(path, text)
+    }
+
+    pub(crate) fn parse(path: PathBuf, text: String) -> Result<Self, Failure> {
+        let at = path.display();
+        let table = text.parse::<Table>().map_err(|error| {
+            let line = error.span().map_or(1, |span| text[..span.start].lines().count().max(1));
+            Failure::Usage(format!("{at}: line {line} is no TOML: {}", error.message()))
+        })?;
+        let wrong = |key: &str, expected: &str| {
+            Err(Failure::Usage(format!("{at}, key '{key}': expected {expected}")))
+        };
+        for (key, value) in &table {
+            match (key.as_str(), value) {
+                (CURRENT, Value::String(_)) | (CONTEXTS, Value::Table(_)) => {}
+                (CURRENT, _) => return wrong(CURRENT, "the name of a context"),
+                (CONTEXTS, _) => return wrong(CONTEXTS, "tables, as in [context.production]"),
+                (unknown, _) => return wrong(unknown, "'current' or [context.NAME]"),
+            }
+        }
+        Ok(Self { path, text, table })
+    }
+
+    pub(crate) fn current(&self) -> Option<&str> {
+        self.table.get(CURRENT).and_then(Value::as_str)
+    }
+
+    pub(crate) fn names(&self) -> Vec<&str> {
+        let contexts = self.table.get(CONTEXTS).and_then(Value::as_table);
+        contexts.into_iter().flat_map(Table::keys).map(String::as_str).collect()
+    }
+
+    /// The flags of a context, each with its values. `asker` is who named it.
+    pub(crate) fn context(
+        &self,
+        name: &str,
+        asker: &str,
+    ) -> Result<Vec<(&'static str, Vec<String>)>, Failure> {
+        let at = self.path.display();
+        let context = self.table.get(CONTEXTS).and_then(|contexts| contexts.get(name));
+        let context = context.ok_or_else(|| {
+            let known = match self.names().as_slice() {
+                [] => "none".to_owned(),
+                names => names.join(", "),
+            };
+            Failure::Usage(format!("{asker}: there is no context '{name}'; {at} has {known}"))
+        })?;
+        let wrong = |key: &str, expected: &str| {
+            Failure::Usage(format!("{at}, key '{CONTEXTS}.{name}{key}': expected {expected}"))
+        };
+        let context = context.as_table().ok_or_else(|| wrong("", "a table"))?;
+        let flags = context.iter().map(|(key, value)| {
+            let flag = FLAGS.into_iter().find(|flag| *flag == key.replace('_', "-"));
+            let key = format!(".{key}");
+            let flag = flag.ok_or_else(|| wrong(&key, &format!("one of {}", FLAGS.join(", "))))?;
+            let values = texts(value).ok_or_else(|| wrong(&key, "a text or a list of texts"))?;
+            Ok((flag, values))
+        });
+        flags.collect()
+    }
+}
+
+/// Where the file is, there or not.
+fn path() -> Result<PathBuf, Failure> {
+    // A relative path there is to be taken for none.
+    let given = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
+    let folder = given.filter(|folder| folder.is_absolute());
+    let folder = folder.or_else(|| std::env::home_dir().map(|home| home.join(".config")));
+    let folder = folder.ok_or_else(|| {
+        Failure::Usage("contexts need a home directory: set HOME or XDG_CONFIG_HOME".to_owned())
+    })?;
+    Ok(folder.join("holdfast").join("config.toml"))
+}
+
+/// The flags of the context that counts, as they would be typed, and where they are from. What
+/// is typed already is left out.
+pub(crate) fn flags(matches: &ArgMatches) -> Result<(Vec<String>, Origins), Failure> {
+    let named = matches.get_one::<String>("context").filter(|name| !name.is_empty());
+    let is_asked_for = is_typed(matches, "context");
+    if matches.value_source("master") != Some(ValueSource::DefaultValue) && !is_asked_for {
+        return Ok(Default::default());
+    }
+    if named.is_none() && (is_asked_for || path().is_err()) {
+        return Ok(Default::default());
+    }
+    let file = File::read()?;
+    let current = format!("{}, key '{CURRENT}'", file.path.display());
+    let (name, asker) = match (named, file.current()) {
+        (Some(name), _) => (name.as_str(), "--context"),
+        (None, Some(name)) => (name, current.as_str()),
+        (None, None) => return Ok(Default::default()),
+    };
+    let is_identified = IDENTITY.iter().any(|flag| is_typed(matches, flag));
+    let (mut typed, mut origins) = (Vec::new(), Origins::default());
+    for (flag, values) in file.context(name, asker)? {
+        if is_typed(matches, flag) || (is_identified && IDENTITY.contains(&flag)) {
+            continue;
+        }
+        let origin = format!("{}, key '{CONTEXTS}.{name}.{flag}'", file.path.display());
+        origins.add(flag, origin);
+        typed.extend(values.iter().map(|value| format!("--{flag}={value}")));
+    }
+    Ok((typed, origins))
+}
+
+/// The names of all contexts, for a shell that completes one.
+pub(crate) fn names() -> Vec<String> {
+    let file = File::read();
+    file.map_or_else(|_| Vec::new(), |file| file.names().into_iter().map(str::to_owned).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "\
+current = 'test'
+
+[context.production]
+master = ['a:1', 'b:1']
+tls_ca = '/etc/ca.pem'
+
+[context.test]
+master = 'c:1'
+";
+
+    fn file(text: &str) -> Result<File, Failure> {
+        File::parse(PathBuf::from("FILE"), text.to_owned())
+    }
+
+    #[test]
+    fn contexts_are_flags() {
+        let file = file(TEXT).unwrap();
+        assert_eq!(file.current(), Some("test"));
+        assert_eq!(file.names(), ["production", "test"]);
+        let flags = file.context("production", "--context").unwrap();
+        let masters = vec!["a:1".to_owned(), "b:1".to_owned()];
+        assert_eq!(flags, [("master", masters), ("tls-ca", vec!["/etc/ca.pem".to_owned()])]);
+    }
+
+    #[test]
+    fn mistakes_name_file_and_key() {
+        for (text, expected) in [
+            ("current = ", "FILE: line 1 is no TOML"),
+            ("current = 1", "FILE, key 'current'"),
+            ("masters = 'a:1'", "FILE, key 'masters'"),
+            ("[context.x]\nmastr = 'a:1'", "FILE, key 'context.x.mastr': expected one of master,"),
+            ("[context.x]\nsecret = 's'", "FILE, key 'context.x.secret'"),
+            ("[context.x]\nmaster = [1]", "FILE, key 'context.x.master'"),
+            ("[context]\nx = 1", "FILE, key 'context.x': expected a table"),
+            ("[context.y]", "--context: there is no context 'x'; FILE has y"),
+        ] {
+            let read = file(text).and_then(|file| file.context("x", "--context"));
+            let Err(Failure::Usage(line)) = read else { panic!("{text}") };
+            assert!(line.contains(expected), "{line}\n lacks {expected}");
+        }
+    }
+}

@@ -1,0 +1,509 @@
+//! The HTTP client of the operator commands. Finds the leader among the masters it is given,
+//! follows 307 with method, body and credential kept, and retries what is safe: reads and calls
+//! with an idempotency key always, other mutating calls only when the earlier attempt was
+//! certainly not executed (connection refused, 307, 503). Must not know what a call means.
+//! Next: `client/direct.rs`, `client/pages.rs`, `client/stream.rs`, `refusal.rs`.
+
+pub(super) mod call;
+pub(super) mod context;
+mod direct;
+pub(super) mod error;
+mod pages;
+mod stream;
+pub(super) mod target;
+
+use std::io::{IsTerminal as _, Write as _};
+use std::time::{Duration, Instant};
+
+use reqwest::header::{HeaderMap, LOCATION};
+use reqwest::{Method, StatusCode};
+use serde_json::Value;
+use tls::Tls;
+
+pub(crate) use agent::config::Credential;
+
+use self::call::{Accepted, Key, Mutating};
+use crate::exit::Failure;
+use crate::progress::{Above, Progress};
+
+/// How long a command looks for a leader.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long one attempt may take, beside the time the master itself was asked to wait.
+const ATTEMPT: Duration = Duration::from_secs(10);
+
+/// How long a master that no other one named as the leader may be silent: it may stand still.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// How long a file may take.
+const DOWNLOAD: Duration = Duration::from_secs(3600);
+
+/// From here on it is told how much of one is there.
+const MEGABYTE: usize = 1_000_000;
+
+/// How a master begins that knows no leader.
+const NO_LEADER: &str = "No leader";
+
+/// Pause before the next attempt when a master cannot serve now.
+const PAUSE: Duration = Duration::from_millis(20);
+
+const OPERATION_ID: &str = "holdfast-operation-id";
+const TRANSACTION_ID: &str = "holdfast-transaction-id";
+const IDEMPOTENCY_KEY: &str = "idempotency-key";
+const IF_MATCH: &str = "if-match";
+const ERRORS: (&str, &str) = ("holdfast-errors", "json");
+
+/// A client that remembers where the leader was.
+#[derive(Debug)]
+pub(crate) struct Client {
+    http: reqwest::Client,
+    /// `http` or `https`.
+    scheme: &'static str,
+    masters: Vec<String>,
+    credential: Option<Credential>,
+    /// Address that answered last, and its number when known.
+    leader: Option<(String, Option<u64>)>,
+    /// Whether somebody reads along: only then changes of leader are told.
+    is_watched: bool,
+}
+
+#[derive(Debug, Clone)]
+struct Request<'a> {
+    method: Method,
+    /// Path and query.
+    path: &'a str,
+    body: Option<&'a Value>,
+    timeout: Duration,
+    key: Option<&'a str>,
+    if_version: Option<u64>,
+    /// Whether it changes nothing.
+    is_read: bool,
+    /// Who is told how much of a large answer is there.
+    progress: Option<&'a Progress>,
+}
+
+impl<'a> Request<'a> {
+    fn get(path: &'a str) -> Self {
+        let (method, body, timeout) = (Method::GET, None, ATTEMPT);
+        let (key, if_version, progress) = (None, None, None);
+        Self { method, path, body, timeout, key, if_version, is_read: true, progress }
+    }
+
+    /// Whether it may be sent again after an attempt whose outcome is unknown.
+    fn is_repeatable(&self) -> bool {
+        self.is_read || self.key.is_some()
+    }
+
+    /// How long nothing at all may come back before another master is asked.
+    fn silence(&self) -> Option<Duration> {
+        let waits = match self.is_read {
+            true => Duration::ZERO,
+            false => self.timeout.saturating_sub(ATTEMPT),
+        };
+        self.is_repeatable().then(|| SILENCE + waits)
+    }
+}
+
+struct Answer {
+    status: StatusCode,
+    headers: HeaderMap,
+    body: Vec<u8>,
+}
+
+/// How one attempt ended.
+enum Attempt {
+    Answered(Answer),
+    /// The answer names the leader: the full address to go on with.
+    Redirected(String),
+    /// Certainly not executed: nobody leads, or nobody is there.
+    NoLeader(String),
+    /// Certainly not executed: the leader has too much to do.
+    Busy(String),
+    /// Sent, and no answer came.
+    Broken(String),
+    /// Certificates do not fit: another attempt will not change that.
+    Distrusted(String),
+}
+
+impl Client {
+    /// A client of these masters, with TLS where there is any.
+    pub(crate) fn new(
+        masters: Vec<String>,
+        credential: Option<Credential>,
+        tls: Option<&Tls>,
+    ) -> Result<Self, Failure> {
+        let scheme = scheme(&masters, tls.is_some())?;
+        let masters: Vec<String> = masters.iter().map(|master| trim(master)).collect();
+        for master in &masters {
+            let is_address = master.rsplit_once(':').is_some_and(|(host, port)| {
+                !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
+            });
+            if !is_address {
+                return Err(Failure::Usage(format!("--master '{master}': expected host:port")));
+            }
+        }
+        let mut http =
+            reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+        if let Some(tls) = tls {
+            http = http.use_preconfigured_tls(tls.client_config());
+        }
+        let http = http.build().map_err(|error| Failure::Refused(error.to_string()))?;
+        let is_watched = std::io::stderr().is_terminal();
+        Ok(Self { http, scheme, masters, credential, leader: None, is_watched })
+    }
+
+    fn url(&self, address: &str, path: &str) -> String {
+        format!("{}://{address}{path}", self.scheme)
+    }
+
+    /// The masters that were given, and then those that it has learnt of.
+    pub(crate) fn masters(&self) -> &[String] {
+        &self.masters
+    }
+
+    /// Tells nobody of changes of leader any more.
+    pub(crate) fn be_quiet(&mut self) {
+        self.is_watched = false;
+    }
+
+    /// Who asks, when there is a secret.
+    pub(crate) fn credential(&self) -> Option<&Credential> {
+        self.credential.as_ref()
+    }
+
+    /// GET of `path` from the leader.
+    pub(crate) async fn get(&mut self, path: &str) -> Result<Value, Failure> {
+        let answer = self.send(&Request::get(path)).await?;
+        match answer.status {
+            StatusCode::OK => json(path, &answer),
+            status => Err(error::failure(status, &answer.body)),
+        }
+    }
+
+    /// POST of a call to the leader that changes nothing.
+    pub(crate) async fn ask(&mut self, call: &Value) -> Result<Value, Failure> {
+        let path = "/api/v1";
+        let request = Request { method: Method::POST, body: Some(call), ..Request::get(path) };
+        let answer = self.send(&request).await?;
+        match answer.status {
+            StatusCode::OK => json(path, &answer),
+            status => Err(error::failure(status, &answer.body)),
+        }
+    }
+
+    /// The same as [`Self::get`], or `None` where the leader knows nothing under this path.
+    pub(crate) async fn find(&mut self, path: &str) -> Result<Option<Value>, Failure> {
+        let answer = self.send(&Request::get(path)).await?;
+        match answer.status {
+            StatusCode::OK => json(path, &answer).map(Some),
+            StatusCode::NOT_FOUND => Ok(None),
+            status => Err(error::failure(status, &answer.body)),
+        }
+    }
+
+    /// GET of a file from the leader, however long it takes.
+    pub(crate) async fn download(
+        &mut self,
+        path: &str,
+        progress: &Progress,
+    ) -> Result<Vec<u8>, Failure> {
+        let progress = Some(progress);
+        let request = Request { timeout: DOWNLOAD, progress, ..Request::get(path) };
+        let answer = self.send(&request).await?;
+        match answer.status {
+            StatusCode::OK => Ok(answer.body),
+            status => Err(error::failure(status, &answer.body)),
+        }
+    }
+
+    /// A request in the caller's name.
+    fn request(&self, method: Method, url: &str) -> reqwest::RequestBuilder {
+        let builder = self.http.request(method, url).header(ERRORS.0, ERRORS.1);
+        match &self.credential {
+            Some(credential) => builder.basic_auth(&credential.principal, Some(&credential.secret)),
+            None => builder,
+        }
+    }
+
+    /// POST of a mutating call.
+    pub(crate) async fn execute(&mut self, call: &Mutating<'_>) -> Result<Accepted, Failure> {
+        let mut request = Request {
+            method: Method::POST,
+            path: &call.path,
+            body: Some(call.body),
+            timeout: ATTEMPT + call.wait,
+            key: call.key.text(),
+            if_version: call.if_version,
+            is_read: false,
+            progress: None,
+        };
+        let mut answer = self.send(&request).await?;
+        if answer.status == StatusCode::TOO_MANY_REQUESTS && matches!(call.key, Key::Made(_)) {
+            request.key = None;
+            answer = self.send(&request).await?;
+        }
+        let id = |name: &str| {
+            answer.headers.get(name).and_then(|id| id.to_str().ok()).map(str::to_owned)
+        };
+        let operation_id = id(TRANSACTION_ID).or_else(|| id(OPERATION_ID));
+        match answer.status {
+            StatusCode::OK | StatusCode::ACCEPTED => {
+                let body = serde_json::from_slice(&answer.body).ok();
+                Ok(Accepted { operation_id, body })
+            }
+            StatusCode::GATEWAY_TIMEOUT => {
+                let text = error::text(answer.status, &answer.body);
+                let (text, details) = text.split_once('\n').unwrap_or((&text, ""));
+                let id = operation_id.map(|id| format!("; see: holdfast operation wait {id}"));
+                let text = format!("{text}{}{}", id.unwrap_or_default(), again(&request));
+                Err(Failure::Unknown(format!("{text}\n{details}")))
+            }
+            status => Err(error::failure(status, &answer.body)),
+        }
+    }
+
+    /// Sends until some master answers, at most [`PATIENCE`] long.
+    async fn send(&mut self, request: &Request<'_>) -> Result<Answer, Failure> {
+        let begin = Instant::now();
+        let mut in_turn = self.masters.clone().into_iter().cycle();
+        let mut next = move || in_turn.next().unwrap_or_default();
+        // Whether some attempt may have been executed.
+        let mut is_unknown = false;
+        let mut url = match &self.leader {
+            Some((address, _)) => self.url(address, request.path),
+            None => self.url(&next(), request.path),
+        };
+        // Somebody else can be asked, or has said that this is the one.
+        let mut may_be_left = self.masters.len() > 1;
+        loop {
+            let silence = request.silence().filter(|_| may_be_left);
+            let attempt = self.attempt(&url, request, silence).await;
+            let is_late = begin.elapsed() >= PATIENCE;
+            let reason = match attempt {
+                Attempt::Answered(answer) => {
+                    self.found(&url, begin.elapsed()).await;
+                    return Ok(answer);
+                }
+                Attempt::Redirected(location) if !is_late => {
+                    url = location;
+                    may_be_left = false;
+                    continue;
+                }
+                Attempt::Redirected(location) => format!("{url} redirects to {location}"),
+                Attempt::Distrusted(reason) => {
+                    return Err(Failure::Refused(format!("{url}: {reason}")));
+                }
+                Attempt::Broken(reason) => {
+                    is_unknown |= !request.is_read;
+                    if is_late || !request.is_repeatable() {
+                        let again = again(request);
+                        let text = format!("the outcome is unknown: {url}: {reason}{again}");
+                        return Err(Failure::Unknown(text));
+                    }
+                    reason
+                }
+                Attempt::Busy(reason) if is_late && !is_unknown => {
+                    return Err(Failure::Refused(reason));
+                }
+                Attempt::NoLeader(reason) | Attempt::Busy(reason) => reason,
+            };
+            if is_late {
+                return Err(self.no_leader(request, &reason, is_unknown));
+            }
+            url = self.url(&next(), request.path);
+            may_be_left = self.masters.len() > 1;
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    fn no_leader(&self, request: &Request<'_>, reason: &str, is_unknown: bool) -> Failure {
+        let (seconds, masters) = (PATIENCE.as_secs(), self.masters.join(","));
+        let text = format!("no leader answered within {seconds} s (masters {masters}): {reason}");
+        match is_unknown {
+            true => Failure::Unknown(format!("the outcome is unknown: {text}{}", again(request))),
+            false => Failure::NoLeader(text),
+        }
+    }
+
+    async fn attempt(
+        &self,
+        url: &str,
+        request: &Request<'_>,
+        silence: Option<Duration>,
+    ) -> Attempt {
+        let mut builder = self.request(request.method.clone(), url).timeout(request.timeout);
+        if let Some(body) = request.body {
+            builder = builder.json(body);
+        }
+        if let Some(key) = request.key {
+            builder = builder.header(IDEMPOTENCY_KEY, key);
+        }
+        if let Some(version) = request.if_version {
+            builder = builder.header(IF_MATCH, format!("\"{version}\""));
+        }
+        let patience = silence.unwrap_or(request.timeout);
+        let Ok(sent) = tokio::time::timeout(patience, builder.send()).await else {
+            return Attempt::Broken(format!("no answer within {} s", patience.as_secs()));
+        };
+        let response = match sent {
+            Ok(response) => response,
+            Err(error) if tls::reason(&error).is_some() => {
+                return Attempt::Distrusted(cause(&error));
+            }
+            Err(error) if error.is_connect() => return Attempt::NoLeader(cause(&error)),
+            Err(error) if error.is_builder() => return Attempt::NoLeader(cause(&error)),
+            Err(error) => return Attempt::Broken(cause(&error)),
+        };
+        let (status, headers) = (response.status(), response.headers().clone());
+        if status == StatusCode::TEMPORARY_REDIRECT {
+            let location = headers.get(LOCATION).and_then(|location| location.to_str().ok());
+            return match location.and_then(|location| absolute(self.scheme, location)) {
+                Some(location) => Attempt::Redirected(location),
+                None => Attempt::NoLeader(format!("{url} redirects nowhere")),
+            };
+        }
+        let body = match whole(response, request.progress).await {
+            Ok(body) => body,
+            Err(error) if status.is_success() && request.is_read => {
+                return Attempt::Broken(cause(&error));
+            }
+            // The status line of a mutating call says it all.
+            Err(_) => Vec::new(),
+        };
+        let answer = Answer { status, headers, body };
+        if status == StatusCode::SERVICE_UNAVAILABLE {
+            let text = error::text(answer.status, &answer.body);
+            return match text.starts_with(NO_LEADER) {
+                true => Attempt::NoLeader(text),
+                false => Attempt::Busy(text),
+            };
+        }
+        Attempt::Answered(answer)
+    }
+
+    /// Remembers who answered, and says on a terminal when that is another master than before.
+    async fn found(&mut self, url: &str, elapsed: Duration) {
+        let address = url.split_once("://").map_or(url, |(_, rest)| rest);
+        let address = address.split(['/', '?']).next().unwrap_or(address).to_owned();
+        if self.leader.as_ref().is_some_and(|(known, _)| *known == address) {
+            return;
+        }
+        let number = if self.is_watched { self.number(&address).await } else { None };
+        let old = self.leader.replace((address.clone(), number));
+        if let (true, Some((old_address, old_number))) = (self.is_watched, old) {
+            let name = |number: Option<u64>, address: String| {
+                number.map_or(address, |number| number.to_string())
+            };
+            let (old, new) = (name(old_number, old_address), name(number, address));
+            let told =
+                format!("leader changed {old}→{new}, resumed after {} ms", elapsed.as_millis());
+            // A terminal that is gone misses nothing.
+            let _ = writeln!(Above, "{told}");
+        }
+    }
+
+    async fn number(&self, address: &str) -> Option<u64> {
+        self.get_at(address, "/api/v1/server").await.ok()?["id"].as_u64()
+    }
+}
+
+/// The body of an answer.
+async fn whole(
+    mut response: reqwest::Response,
+    progress: Option<&Progress>,
+) -> Result<Vec<u8>, reqwest::Error> {
+    let Some(progress) = progress else { return Ok(response.bytes().await?.to_vec()) };
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        body.extend_from_slice(&chunk);
+        if body.len() >= MEGABYTE {
+            progress.say(|| format!("{} MB are here", body.len() / MEGABYTE));
+        }
+    }
+    Ok(body)
+}
+
+/// An address that says `http://` is taken at its word; otherwise certificates decide.
+fn scheme(masters: &[String], has_tls: bool) -> Result<&'static str, Failure> {
+    let says = |scheme: &str| masters.iter().find(|master| master.trim().starts_with(scheme));
+    match (says("http://"), says("https://")) {
+        (Some(_), None) => Ok("http"),
+        (None, Some(master)) if !has_tls => Err(Failure::Usage(format!(
+            "--master {master}: expected --tls-ca, the authority of the masters' certificates"
+        ))),
+        (Some(_), Some(_)) => {
+            Err(Failure::Usage("--master: expected http:// or https://, not both".to_owned()))
+        }
+        (None, _) => Ok(if has_tls { "https" } else { "http" }),
+    }
+}
+
+fn trim(master: &str) -> String {
+    let master = master.trim();
+    let master = master.split_once("://").map_or(master, |(_, rest)| rest);
+    master.trim_end_matches('/').to_owned()
+}
+
+/// A `Location` as a full address. Masters send protocol-relative ones, as Mesos does.
+fn absolute(scheme: &str, location: &str) -> Option<String> {
+    if location.starts_with("//") {
+        return Some(format!("{scheme}:{location}"));
+    }
+    location.starts_with("http").then(|| location.to_owned())
+}
+
+fn json(path: &str, answer: &Answer) -> Result<Value, Failure> {
+    serde_json::from_slice(&answer.body)
+        .map_err(|error| Failure::Refused(format!("{path}: the answer is no JSON: {error}")))
+}
+
+/// How to learn the outcome of a call that has a key.
+fn again(request: &Request<'_>) -> String {
+    let key = request.key.map(|key| {
+        format!("; the same command with --key {key} has it done once and tells the outcome")
+    });
+    key.unwrap_or_default()
+}
+
+/// What is wrong with a certificate, or the innermost cause: the outer texts only repeat the
+/// address.
+fn cause(error: &reqwest::Error) -> String {
+    if let Some(reason) = tls::reason(error) {
+        return reason;
+    }
+    let mut cause: &dyn std::error::Error = error;
+    while let Some(inner) = cause.source() {
+        cause = inner;
+    }
+    cause.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_of_masters() {
+        assert_eq!(trim(" http://a:1/ "), "a:1");
+        for bad in ["", "a", "a:0", ":1", "a:70000"] {
+            assert!(Client::new(vec![bad.to_owned()], None, None).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn schemes() {
+        let scheme = |master: &str, has_tls| super::scheme(&[master.to_owned()], has_tls).ok();
+        assert_eq!(scheme("a:1", false), Some("http"));
+        assert_eq!(scheme("a:1", true), Some("https"));
+        assert_eq!(scheme("http://a:1", true), Some("http"));
+        assert_eq!(scheme("https://a:1", true), Some("https"));
+        assert_eq!(scheme("https://a:1", false), None);
+    }
+
+    #[test]
+    fn locations() {
+        assert_eq!(absolute("https", "//a:1/x?y"), Some("https://a:1/x?y".to_owned()));
+        assert_eq!(absolute("http", "http://a:1"), Some("http://a:1".to_owned()));
+        assert_eq!(absolute("http", "/x"), None);
+    }
+}

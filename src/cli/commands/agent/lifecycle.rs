@@ -1,0 +1,252 @@
+//! `holdfast agent drain|deactivate|reactivate|gone|set-principal`: commands about a whole agent.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::{PATH, find, id, standings};
+use crate::cli::client::Client;
+use crate::cli::client::call::Mutating;
+use crate::cli::mutation::{Mutation, confirm, duration, show_dry_run};
+use crate::cli::output::{Output, print_data, print_line, text};
+use crate::cli::resource;
+use crate::exit::Failure;
+use crate::progress::Progress;
+
+/// How often a drain is looked at.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// Flags of every command about an agent.
+#[derive(Debug, Args)]
+pub(crate) struct Change {
+    /// Id of the agent, the end of it, or its host name
+    agent: String,
+    #[command(flatten)]
+    mutation: Mutation,
+}
+
+/// Flags of `agent gone`.
+#[derive(Debug, Args)]
+pub(crate) struct Gone {
+    #[command(flatten)]
+    change: Change,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Flags of `agent drain`.
+#[derive(Debug, Args)]
+#[command(mut_arg("wait", |wait| wait.help("Wait until nothing is left on it")))]
+#[command(mut_arg("timeout", |timeout| timeout.default_value("10mins")))]
+pub(crate) struct Drain {
+    #[command(flatten)]
+    change: Change,
+    /// How long a task may take to end by itself, at most [default: its own policy]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    max_grace_period: Option<Duration>,
+    /// Give the agent up for ever once nothing is left on it
+    #[arg(long)]
+    mark_gone: bool,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Flags of `agent set-principal`.
+#[derive(Debug, Args)]
+pub(crate) struct SetPrincipal {
+    #[command(flatten)]
+    change: Change,
+    /// The principal in the agent's new --credential
+    #[arg(required_unless_present = "none")]
+    principal: Option<String>,
+    /// Remove the binding; the agent is bound again when it next authenticates
+    #[arg(long, conflicts_with = "principal")]
+    none: bool,
+}
+
+pub(super) async fn set_principal(
+    client: &mut Client,
+    output: Output,
+    command: SetPrincipal,
+) -> Result<(), Failure> {
+    let SetPrincipal { change: Change { agent: name, mutation }, principal, none: _ } = command;
+    let agents = standings(client).await?;
+    // A forgotten agent is not listed, but keeps its binding: it goes by its full id.
+    let id = match find(&agents, &name) {
+        Err(_) if name.contains("-S") => name.as_str(),
+        found => id(found?)?,
+    };
+    let (path, body) = (format!("{PATH}/{id}/principal"), json!({"principal": principal}));
+    let call = Mutating { wait: Duration::ZERO, ..mutation.call(&path, &body) };
+    let accepted = client.execute(&call).await?;
+    match (mutation.is_dry_run(), output.is_data(), &principal) {
+        (true, _, _) => show_dry_run(&accepted.body.unwrap_or_default(), output),
+        (false, true, _) => print_data(output, &json!({"agent_id": id, "principal": principal})),
+        (false, false, Some(name)) => {
+            print_line(&format!("agent {id} belongs to principal {name}"))
+        }
+        (false, false, None) => print_line(&format!("agent {id} belongs to no principal")),
+    }
+}
+
+pub(super) async fn gone(
+    client: &mut Client,
+    output: Output,
+    command: Gone,
+) -> Result<(), Failure> {
+    let agent = named(client, &command.change.agent).await?;
+    if !(command.yes || command.change.mutation.is_dry_run()) {
+        confirm(&format!("Give up agent {} for ever, {}?", text(&agent["id"]), loss(&agent)?))?;
+    }
+    command
+        .change
+        .execute(client, Some(output), &agent, ("MARK_AGENT_GONE", named_by(&agent), "gone"))
+        .await
+}
+
+pub(super) async fn deactivate(
+    client: &mut Client,
+    output: Output,
+    change: Change,
+) -> Result<(), Failure> {
+    let agent = named(client, &change.agent).await?;
+    let call = ("DEACTIVATE_AGENT", named_by(&agent), "deactivated");
+    change.execute(client, Some(output), &agent, call).await
+}
+
+pub(super) async fn reactivate(
+    client: &mut Client,
+    output: Output,
+    change: Change,
+) -> Result<(), Failure> {
+    let agent = named(client, &change.agent).await?;
+    let call = ("REACTIVATE_AGENT", named_by(&agent), "active");
+    change.execute(client, Some(output), &agent, call).await
+}
+
+pub(super) async fn drain(
+    client: &mut Client,
+    output: Output,
+    command: Drain,
+) -> Result<(), Failure> {
+    let agent = named(client, &command.change.agent).await?;
+    if !(command.yes || command.change.mutation.is_dry_run()) {
+        let (id, tasks) = (text(&agent["id"]), &agent["tasks"]);
+        confirm(&match command.mark_gone {
+            true => format!("Drain agent {id} and give it up for ever, {}?", loss(&agent)?),
+            false => format!("Drain agent {id} and end its {tasks} tasks?"),
+        })?;
+    }
+    let mut body = named_by(&agent);
+    body["mark_gone"] = json!(command.mark_gone);
+    if let Some(grace) = command.max_grace_period {
+        let (seconds, nanos) = (grace.as_secs(), grace.subsec_nanos());
+        body["max_grace_period"] = json!({"seconds": seconds, "nanos": nanos});
+    }
+    let mutation = &command.change.mutation;
+    let patience = mutation.patience().filter(|_| !mutation.is_dry_run());
+    let shown = patience.is_none().then_some(output);
+    command.change.execute(client, shown, &agent, ("DRAIN_AGENT", body, "draining")).await?;
+    if let Some(patience) = patience {
+        let id = id(&agent)?;
+        let state = drained(client, id, patience).await?;
+        return show(output, id, state);
+    }
+    Ok(())
+}
+
+/// The part of a call that says which agent it is about.
+fn named_by(agent: &Value) -> Value {
+    json!({"agent_id": {"value": agent["id"]}})
+}
+
+impl Change {
+    /// Makes the call of this type, and shows what the agent is from then on, if somebody wants
+    /// to know.
+    async fn execute(
+        &self,
+        client: &mut Client,
+        output: Option<Output>,
+        agent: &Value,
+        (kind, body, state): (&str, Value, &str),
+    ) -> Result<(), Failure> {
+        let body = json!({"type": kind, kind.to_lowercase(): body});
+        // The answer never waits for the agent.
+        let call = Mutating { wait: Duration::ZERO, ..self.mutation.call("/api/v1", &body) };
+        let accepted = client.execute(&call).await?;
+        match output {
+            None => Ok(()),
+            Some(output) if self.mutation.is_dry_run() => {
+                let answer = accepted.body.unwrap_or_default();
+                let tasks = answer["tasks"].as_u64().unwrap_or_default();
+                if tasks > 0 && !output.is_data() {
+                    print_line(&format!("{tasks} tasks would end"))?;
+                }
+                show_dry_run(&answer, output)
+            }
+            Some(output) => show(output, id(agent)?, state),
+        }
+    }
+}
+
+fn show(output: Output, id: &str, state: &str) -> Result<(), Failure> {
+    match output.is_data() {
+        true => print_data(output, &json!({"agent_id": id, "state": state})),
+        false => print_line(&format!("agent {id} is {state}")),
+    }
+}
+
+/// The agent that is meant, whether it is there or not.
+async fn named(client: &mut Client, name: &str) -> Result<Value, Failure> {
+    let agents = standings(client).await?;
+    find(&agents, name).cloned()
+}
+
+/// What goes with an agent.
+fn loss(agent: &Value) -> Result<String, Failure> {
+    let forms = agent["total"].as_array().into_iter().flatten();
+    let held: Vec<_> = forms.map(resource::held).collect::<Result<_, _>>()?;
+    let volumes = held.iter().filter(|held| held.volume_id.is_some()).count();
+    let reserved = held.iter().filter(|held| !held.role.is_empty()).count() - volumes;
+    Ok(format!("with {} tasks, {reserved} reservations and {volumes} volumes", agent["tasks"]))
+}
+
+/// Waits until nothing is left on an agent; says what it is then.
+async fn drained(
+    client: &mut Client,
+    id: &str,
+    timeout: Duration,
+) -> Result<&'static str, Failure> {
+    let deadline = Instant::now() + timeout;
+    let progress = Progress::begin(format!("agent {id} drains"));
+    loop {
+        let agents = standings(client).await?;
+        let agent = agents.iter().find(|agent| agent["id"] == id);
+        let left = match agent {
+            None => return Ok("gone"),
+            Some(agent) => match agent["activation"].as_str() {
+                Some("DRAINING") => format!(
+                    "{} tasks and {} operations are left, and it is {}",
+                    agent["tasks"],
+                    agent["pending"],
+                    text(&agent["presence"])
+                ),
+                Some("DRAINED") => return Ok("drained"),
+                _ => {
+                    let text = format!("agent {id} was reactivated before it was drained");
+                    return Err(Failure::Refused(text));
+                }
+            },
+        };
+        progress.say(|| format!("agent {id} drains: {left}"));
+        if Instant::now() >= deadline {
+            let text = format!("agent {id} still drains after {timeout:?}: {left}");
+            return Err(Failure::Unknown(text));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

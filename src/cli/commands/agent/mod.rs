@@ -1,0 +1,322 @@
+//! `holdfast agent list|inspect`, and how an agent is named on the command line. Next:
+//! `agent/commands.rs`, `agent/reconcile.rs`.
+
+mod lifecycle;
+mod reconcile;
+
+use std::collections::BTreeMap;
+
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use crate::cli::client::Client;
+use crate::cli::listing::{Listing, View};
+use crate::cli::output::{Output, Screen, print_data, table, text};
+use crate::cli::selection::Fields;
+use crate::cli::{resolve, resource};
+use crate::exit::Failure;
+
+use self::reconcile::Reconcile;
+
+/// The agents as the masters keep account of them.
+pub(crate) const PATH: &str = "/api/v1/agents";
+
+/// Words after `agent` that ask for agents rather than run one.
+pub(crate) const WORDS: [&str; 8] =
+    ["list", "inspect", "drain", "deactivate", "reactivate", "gone", "reconcile", "set-principal"];
+
+/// The commands of this noun.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List the agents
+    #[command(after_help = "Example: holdfast agent list --field presence=UNREACHABLE")]
+    List {
+        /// Those that were given up, instead
+        #[arg(long)]
+        gone: bool,
+        #[command(flatten)]
+        fields: Fields,
+        #[command(flatten)]
+        view: View,
+    },
+    /// Show one agent with its resources
+    #[command(after_help = "Example: holdfast agent inspect S0")]
+    Inspect {
+        /// Id of the agent, the end of it, or its host name
+        agent: String,
+    },
+    /// Deactivate an agent and end its tasks; its reservations and volumes stay
+    #[command(after_help = "Example: holdfast agent drain S0 --wait")]
+    Drain(lifecycle::Drain),
+    /// Offer nothing of an agent any longer; its tasks go on
+    #[command(after_help = "Example: holdfast agent deactivate S0")]
+    Deactivate(lifecycle::Change),
+    /// Offer an agent again that was deactivated or drained
+    #[command(after_help = "Example: holdfast agent reactivate S0")]
+    Reactivate(lifecycle::Change),
+    /// Give up an agent for ever, with its tasks, reservations and volumes
+    #[command(after_help = "Example: holdfast agent gone S0 --dry-run")]
+    Gone(lifecycle::Gone),
+    #[command(after_help = "Example: holdfast agent reconcile S0 --keep")]
+    Reconcile(Reconcile),
+    /// Move an agent to another principal: only that one can register it from then on
+    #[command(after_help = "Example: holdfast agent set-principal S0 rack-2")]
+    SetPrincipal(lifecycle::SetPrincipal),
+}
+
+/// Runs one.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    command: Command,
+) -> Result<(), Failure> {
+    match command {
+        Command::List { gone: true, fields, view } => {
+            let path = fields.path(client, "/api/v1/agents?gone=true").await?;
+            let look = async |client: &mut Client| Ok(list_gone(client.list(&path).await?));
+            view.show(client, output, look).await
+        }
+        Command::List { gone: false, fields, view } => {
+            let path = fields.path(client, PATH).await?;
+            let look = async |client: &mut Client| list(&in_full(client, &path).await?);
+            view.show(client, output, look).await
+        }
+        Command::Inspect { agent } => {
+            let agents = on_record(client).await?;
+            inspect(client, find(&agents, &agent)?, output).await
+        }
+        Command::Reconcile(reconcile) => {
+            let slaves = all(client).await?;
+            let agent = id(find(&slaves, reconcile.agent())?)?;
+            reconcile.run(client, output, agent).await
+        }
+        Command::SetPrincipal(command) => lifecycle::set_principal(client, output, command).await,
+        Command::Drain(drain) => lifecycle::drain(client, output, drain).await,
+        Command::Deactivate(change) => lifecycle::deactivate(client, output, change).await,
+        Command::Reactivate(change) => lifecycle::reactivate(client, output, change).await,
+        Command::Gone(gone) => lifecycle::gone(client, output, gone).await,
+    }
+}
+
+/// Every agent on record, there or not, as the masters keep account of it.
+async fn standings(client: &mut Client) -> Result<Vec<Value>, Failure> {
+    client.list(PATH).await
+}
+
+/// Every agent on record, with all that is known of it.
+pub(super) async fn on_record(client: &mut Client) -> Result<Vec<Value>, Failure> {
+    in_full(client, PATH).await
+}
+
+/// The agents of the list at `path`, there or not, with all that is known of them.
+async fn in_full(client: &mut Client, path: &str) -> Result<Vec<Value>, Failure> {
+    let known = all(client).await?.into_iter().map(|agent| (text(&agent["id"]), agent));
+    let mut known: BTreeMap<String, Value> = known.collect();
+    let mut agents = Vec::new();
+    for standing in client.list(path).await? {
+        let mut agent = known.remove(&text(&standing["id"])).unwrap_or_else(|| {
+            let pid = format!("slave(1)@{}", text(&standing["address"]));
+            json!({"id": standing["id"], "hostname": standing["hostname"], "pid": pid})
+        });
+        for key in STANDING {
+            agent[key] = standing[key].clone();
+        }
+        agent["state"] = json!(state(&standing));
+        agents.push(agent);
+    }
+    Ok(agents)
+}
+
+/// What is told of an agent beside its resources.
+const STANDING: [&str; 6] =
+    ["presence", "unreachable_in", "absent_since", "activation", "drain", "status"];
+
+/// In few words: whether it differs from the log, whether it is to be used, and
+/// whether it is there.
+fn state(standing: &Value) -> String {
+    let there = match standing["presence"].as_str() {
+        Some("UNREACHABLE") => Some("unreachable"),
+        Some("UNREGISTERED") => Some("unregistered"),
+        Some("HERE") if standing["connected"] == true => None,
+        _ => Some("away"),
+    };
+    let used = match standing["activation"].as_str() {
+        Some(used) if used != "ACTIVE" => Some(used.to_lowercase()),
+        _ => None,
+    };
+    let status = text(&standing["status"]).to_lowercase();
+    let differs = ["diverged", "regressed"].into_iter().find(|word| status.starts_with(word));
+    let words: Vec<&str> = [differs, used.as_deref(), there].into_iter().flatten().collect();
+    if words.is_empty() { "active".to_owned() } else { words.join(", ") }
+}
+
+/// Every agent that the leader knows, with a key `state` added.
+pub(crate) async fn all(client: &mut Client) -> Result<Vec<Value>, Failure> {
+    let mut answer = client.get("/slaves").await?;
+    let mut agents = Vec::new();
+    for (key, unlisted) in [("slaves", None), ("unreachable_slaves", Some("unreachable"))] {
+        let Some(list) = answer[key].as_array_mut() else { continue };
+        for mut agent in list.drain(..) {
+            let state = unlisted.unwrap_or_else(|| match agent["active"].as_bool() {
+                Some(true) => "active",
+                _ if agent["deactivated"] == true => "deactivated",
+                _ => "away",
+            });
+            agent["state"] = json!(state);
+            agents.push(agent);
+        }
+    }
+    Ok(agents)
+}
+
+/// The agent that `name` means: its id, a unique end of an id, or a unique host name.
+pub(crate) fn find<'a>(agents: &'a [Value], name: &str) -> Result<&'a Value, Failure> {
+    resolve::one("agent", agents, "id", name, |id, agent| {
+        resolve::is_end(id, name) || agent["hostname"] == name
+    })
+}
+
+/// The id of the agent that `name` means. A whole id may be that of one that is gone.
+pub(crate) async fn resolve(client: &mut Client, name: &str) -> Result<String, Failure> {
+    match find(&all(client).await?, name) {
+        Ok(agent) => Ok(id(agent)?.to_owned()),
+        Err(Failure::Refused(_)) if resolve::short(name).is_some() => Ok(name.to_owned()),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// The id of an agent.
+pub(crate) fn id(agent: &Value) -> Result<&str, Failure> {
+    agent["id"].as_str().ok_or_else(|| Failure::Refused("an agent without an id".to_owned()))
+}
+
+/// Where it listens.
+pub(crate) fn address(agent: &Value) -> &str {
+    agent["pid"].as_str().and_then(|pid| pid.rsplit_once('@')).map_or("", |(_, address)| address)
+}
+
+fn list(agents: &[Value]) -> Result<Listing, Failure> {
+    let mut rows = Vec::new();
+    for agent in agents {
+        let version = agent["resource_version"].as_u64();
+        let reserved = resource::reserved(agent)?;
+        let volumes = reserved.iter().filter(|held| held.volume_id.is_some()).count();
+        rows.push(vec![
+            id(agent)?.to_owned(),
+            agent["state"].as_str().unwrap_or_default().to_owned(),
+            address(agent).to_owned(),
+            resource::summary(&agent["resources"]),
+            volumes.to_string(),
+            resource::summary(&agent["unreserved_resources"]),
+            version.map(|version| version.to_string()).unwrap_or_default(),
+            agent["hostname"].as_str().unwrap_or_default().to_owned(),
+        ]);
+    }
+    let headers =
+        ["ID", "STATE", "ADDRESS", "RESOURCES", "VOLUMES", "UNRESERVED", "VERSION", "HOST"];
+    Ok(Listing { headers: headers.to_vec(), narrow: 5, rows, json: json!(agents) })
+}
+
+async fn inspect(client: &mut Client, agent: &Value, output: Output) -> Result<(), Failure> {
+    let id = id(agent)?;
+    let entry = client.get(&format!("/api/v1/agents/{id}")).await?;
+    if output.is_data() {
+        let mut agent = agent.clone();
+        for key in ["status", "discrepancy", "unavailable", "principal"] {
+            agent[key] = entry[key].clone();
+        }
+        return print_data(output, &agent);
+    }
+    let mut facts = vec![
+        ["id".to_owned(), id.to_owned()],
+        ["state".to_owned(), agent["state"].as_str().unwrap_or_default().to_owned()],
+    ];
+    facts.extend(entry["principal"].as_str().map(|it| ["principal".to_owned(), it.to_owned()]));
+    facts.extend(absence(agent));
+    facts.extend([
+        ["address".to_owned(), address(agent).to_owned()],
+        ["host".to_owned(), agent["hostname"].as_str().unwrap_or_default().to_owned()],
+        ["total".to_owned(), resource::summary(&agent["resources"])],
+        ["unreserved".to_owned(), resource::summary(&agent["unreserved_resources"])],
+    ]);
+    for held in resource::reserved(agent)? {
+        facts.push([format!("reserved for {}", held.role), held.text]);
+    }
+    for form in entry["unavailable"].as_array().into_iter().flatten() {
+        let text = format!("{}; see the agent's own /state for why", resource::read(form)?);
+        facts.push(["unavailable".to_owned(), text]);
+    }
+    let facts = table::facts(&facts, Screen::of_output());
+    match &entry["discrepancy"] {
+        Value::Null => crate::cli::print(&facts),
+        discrepancy => crate::cli::print(&format!("{facts}{}", reconcile::text(discrepancy)?)),
+    }
+}
+
+/// How long an agent is waited for, or since when it is not; and how it is drained.
+fn absence(agent: &Value) -> Vec<[String; 2]> {
+    let mut facts = Vec::new();
+    if let Some(seconds) = agent["unreachable_in"].as_f64() {
+        facts.push(["unreachable".to_owned(), format!("in {seconds:.0} s, unless it comes back")]);
+    }
+    if let Some(since) = agent["absent_since"].as_f64() {
+        facts.push(["absent since".to_owned(), format!("{since:.0} (Unix time)")]);
+    }
+    let drain = &agent["drain"];
+    if drain.is_object() {
+        let grace = drain["max_grace_secs"].as_f64();
+        let grace = grace.map_or("as each task asks".to_owned(), |secs| format!("{secs} s"));
+        let then = if drain["mark_gone"] == true { ", then gone" } else { "" };
+        facts.push(["drain".to_owned(), format!("grace {grace}{then}")]);
+    }
+    facts
+}
+
+fn list_gone(gone: Vec<Value>) -> Listing {
+    let rows = gone.iter().map(|agent| {
+        let held = agent["held"].as_array().map_or(0, Vec::len);
+        let keys = ["id", "hostname", "address", "absent_since", "checkpoint_id"];
+        let mut row: Vec<String> = keys.iter().map(|key| text(&agent[*key])).collect();
+        row.insert(4, held.to_string());
+        row
+    });
+    let headers = ["ID", "HOST", "ADDRESS", "SINCE", "HELD", "CHECKPOINT"];
+    let rows = rows.collect();
+    Listing { headers: headers.to_vec(), narrow: 5, rows, json: Value::Array(gone) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn states_in_words() {
+        let of = |presence: &str, connected: bool, activation: &str| {
+            let connected = json!(connected);
+            state(&json!({
+                "presence": presence, "connected": connected, "activation": activation}))
+        };
+        assert_eq!(of("HERE", true, "ACTIVE"), "active");
+        assert_eq!(of("HERE", false, "ACTIVE"), "away");
+        assert_eq!(of("AWAY", false, "DRAINING"), "draining, away");
+        assert_eq!(of("UNREACHABLE", false, "ACTIVE"), "unreachable");
+        assert_eq!(of("UNREGISTERED", false, "DRAINED"), "drained, unregistered");
+        assert_eq!(of("HERE", true, "DEACTIVATED"), "deactivated");
+    }
+
+    #[test]
+    fn names_of_agents() {
+        let agents = [
+            json!({"id": "c1-S1", "hostname": "a"}),
+            json!({"id": "c1-S11", "hostname": "b"}),
+            json!({"id": "c1-S2", "hostname": "b"}),
+        ];
+        let found =
+            |name| find(&agents, name).map(|agent| agent["id"].as_str().unwrap().to_owned());
+        assert_eq!(found("c1-S1").unwrap(), "c1-S1");
+        assert_eq!(found("S1").unwrap(), "c1-S1");
+        assert_eq!(found("a").unwrap(), "c1-S1");
+        assert!(matches!(found("b"), Err(Failure::Usage(_))));
+        assert!(matches!(found("1"), Err(Failure::Refused(_))));
+    }
+}

@@ -1,0 +1,182 @@
+//! `holdfast agent reconcile`: what differs on an agent whose disk is not what the masters know,
+//! and what becomes of each object. Next: `../volume.rs`.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::cli::client::call::{Key, Mutating};
+use crate::cli::client::{Client, error};
+use crate::cli::mutation::{Mutation, confirm};
+use crate::cli::output::{Output, escape, print, print_data, print_line};
+use crate::cli::resource;
+use crate::exit::{DETAIL, Failure};
+
+/// How often an agent that is waited for is looked at.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Settle how an agent's disk differs from what the masters know. Nothing on the disk is removed
+#[derive(Debug, Args)]
+pub(crate) struct Reconcile {
+    /// Id of the agent, the end of it, or its host name
+    agent: String,
+    /// Keep the volumes of both sides: adopt what only the agent has, recreate what it is missing
+    #[arg(long, conflicts_with = "accept")]
+    keep: bool,
+    /// Follow the agent: adopt what only it has, and forget the volumes and reservations it lacks
+    #[arg(long)]
+    accept: bool,
+    /// Record an object that only the agent has
+    #[arg(long, value_name = "OBJECT")]
+    adopt: Vec<String>,
+    /// Drop an object that the agent lacks; a volume's files stay on the disk, unused
+    #[arg(long, value_name = "OBJECT")]
+    forget: Vec<String>,
+    /// Create an object again that the agent lacks; a volume keeps the files in its directory
+    #[arg(long, value_name = "OBJECT")]
+    recreate: Vec<String>,
+    #[command(flatten)]
+    mutation: Mutation,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Reconcile {
+    /// The agent as it was named.
+    pub(super) fn agent(&self) -> &str {
+        &self.agent
+    }
+
+    /// Chooses, or shows what there is to choose when nothing is chosen.
+    pub(super) async fn run(
+        &self,
+        client: &mut Client,
+        output: Output,
+        id: &str,
+    ) -> Result<(), Failure> {
+        let path = format!("/api/v1/agents/{id}");
+        let agent = client.get(&path).await?;
+        let discrepancy = &agent["discrepancy"];
+        let names = [&self.adopt, &self.forget, &self.recreate];
+        if !self.accept && !self.keep && names.iter().all(|names| names.is_empty()) {
+            return show(&agent, output);
+        }
+        let mut body = json!({
+            "digest": discrepancy["digest"],
+            "accept": self.accept,
+            "adopt": self.adopt,
+            "forget": self.forget,
+            "recreate": self.recreate,
+        });
+        // Older masters refuse the key.
+        if self.keep {
+            body["keep"] = json!(true);
+        }
+        let is_missing = discrepancy["missing"].as_array().is_some_and(|list| !list.is_empty());
+        let gives_up = is_missing && (self.accept || !self.forget.is_empty());
+        if gives_up && !(self.yes || self.mutation.is_dry_run()) {
+            print(&text(discrepancy)?)?;
+            confirm("The masters will forget objects that the agent lacks. Continue?")?;
+        }
+        // It names the difference that it settles, so a repeat is refused with or without a key.
+        let call =
+            Mutating { key: Key::None, ..self.mutation.call(&format!("{path}/reconcile"), &body) };
+        let answer = client.execute(&call).await?.body.unwrap_or_default();
+        if let Some(patience) = self.mutation.patience().filter(|_| !self.mutation.is_dry_run()) {
+            let settled = tokio::time::timeout(patience, settled(client, &path)).await;
+            let late =
+                format!("committed, but agent {id} has not done all of it after {patience:?}");
+            settled.map_err(|_| Failure::Unknown(late))??;
+        }
+        self.shown(&answer, output)
+    }
+
+    fn shown(&self, answer: &Value, output: Output) -> Result<(), Failure> {
+        if output.is_data() {
+            print_data(output, answer)?;
+        } else {
+            for key in ["adopted", "forgotten", "recreated"] {
+                for form in answer[key].as_array().into_iter().flatten() {
+                    print_line(&format!("{key}: {}", resource::read(form)?))?;
+                }
+            }
+        }
+        let failing = answer["failing"].as_array().and_then(|failing| failing.first());
+        if let Some(failing) = failing.and_then(Value::as_object) {
+            let report = error::report(409, failing);
+            return Err(Failure::Conflict(format!("dry run: it would be refused: {report}")));
+        }
+        if output.is_data() {
+            return Ok(());
+        }
+        print(match (self.mutation.is_dry_run(), answer["is_cut"] == true) {
+            (true, _) => "nothing was done: the call would be accepted\n",
+            (false, true) => "done; more differs than one call names: look at the agent again\n",
+            (false, false) => "done: the agent and the masters agree again\n",
+        })
+    }
+}
+
+/// Waits until the agent at `path` has carried out every order.
+async fn settled(client: &mut Client, path: &str) -> Result<(), Failure> {
+    while client.get(path).await?["pending"].as_u64().is_some_and(|orders| orders > 0) {
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+/// What differs, for people.
+pub(super) fn text(discrepancy: &Value) -> Result<String, Failure> {
+    let word = |key: &str| escape::line(discrepancy[key].as_str().unwrap_or_default());
+    let mut text = format!("{}\n", word("standing"));
+    for (key, what) in [
+        ("foreign", "the agent holds it, the masters do not know it"),
+        ("missing", "the masters know it, the agent does not hold it"),
+    ] {
+        for object in discrepancy[key].as_array().into_iter().flatten() {
+            let (name, form) = (&object["name"], &object["resource"]);
+            let name = escape::line(name.as_str().unwrap_or_default());
+            let resource = escape::line(resource::read(form)?);
+            text.push_str(&format!("{name}: {resource}\n{DETAIL}{what}\n"));
+            let step = escape::line(object["next_step"].as_str().unwrap_or_default());
+            text.push_str(&format!("{DETAIL}{step}\n"));
+        }
+    }
+    if discrepancy["is_cut"] == true {
+        text.push_str("and more\n");
+    }
+    text.push_str(&format!("next: {}\n", word("next_step")));
+    Ok(text)
+}
+
+fn show(agent: &Value, output: Output) -> Result<(), Failure> {
+    match (output.is_data(), &agent["discrepancy"]) {
+        (true, discrepancy) => print_data(output, discrepancy),
+        (false, Value::Null) if agent["connected"] == false => print(
+            "the agent is not connected, so it cannot be compared; if it runs, its log says why\n",
+        ),
+        (false, Value::Null) => print("nothing differs: the agent holds what the masters know\n"),
+        (false, discrepancy) => print(&text(discrepancy)?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_object_is_shown_with_its_name_and_the_next_step() {
+        let discrepancy = json!({
+            "standing": "REGRESSED", "foreign": [], "is_cut": false, "next_step": "choose",
+            "missing": [{"name": "missing-1", "next_step": "--forget", "resource":
+                {"name": "cpus", "type": "SCALAR", "scalar": {"value": 1.0}}}],
+        });
+        let expected = format!(
+            "REGRESSED\nmissing-1: cpus:1\n{DETAIL}the masters know it, the agent does not hold \
+             it\n{DETAIL}--forget\nnext: choose\n"
+        );
+        assert_eq!(text(&discrepancy).unwrap(), expected);
+    }
+}

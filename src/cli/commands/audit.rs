@@ -1,0 +1,174 @@
+//! `holdfast audit list|verify`: who asked for what, and whether anything is missing.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::cli::client::Client;
+use crate::cli::listing::{Listing, View};
+use crate::cli::output::{Output, print_data, print_line, text};
+use crate::exit::Failure;
+
+/// The commands of this noun.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List the last requests that wanted to change something, also refused ones and dry runs
+    #[command(after_help = "Example: holdfast audit list --limit 100")]
+    List(List),
+    /// Check the record of every master link by link, and compare them
+    #[command(after_help = "Example: holdfast audit verify")]
+    Verify(Verify),
+}
+
+/// Flags of `audit list`.
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    /// How many
+    #[arg(long, value_name = "N", default_value_t = 50)]
+    limit: u32,
+    /// Instead of the last ones, the first after this entry of the log; to keep them elsewhere
+    #[arg(long, value_name = "INDEX")]
+    after: Option<u64>,
+    #[command(flatten)]
+    view: View,
+}
+
+/// Flags of `audit verify`.
+#[derive(Debug, Args)]
+pub(crate) struct Verify {
+    /// Check the directory of a master that does not run instead
+    #[arg(long, value_name = "DIR")]
+    work_dir: Option<PathBuf>,
+}
+
+/// Runs one.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    command: Command,
+) -> Result<(), Failure> {
+    match command {
+        Command::List(List { limit, after, view }) => {
+            let after = after.map(|after| format!("&after={after}")).unwrap_or_default();
+            let path = format!("/api/v1/audit?limit={limit}{after}");
+            let look = async |client: &mut Client| {
+                let answer = client.get(&path).await?;
+                Ok(list(answer.as_array().map_or(&[], Vec::as_slice)))
+            };
+            view.show(client, output, look).await
+        }
+        Command::Verify(Verify { work_dir: Some(dir) }) => {
+            let stretches = master::offline::dump::trail(&dir)
+                .map_err(|error| Failure::Refused(format!("{}: {error}", dir.display())))?;
+            report(output, &[(dir.display().to_string(), Ok(Value::Array(stretches)))], None)
+        }
+        Command::Verify(Verify { work_dir: None }) => verify(client, output).await,
+    }
+}
+
+fn list(entries: &[Value]) -> Listing {
+    let cells = |entry: &Value| {
+        let lines = |key: &str| -> String {
+            let lines = entry[key].as_array().into_iter().flatten().filter_map(Value::as_str);
+            lines.collect::<Vec<_>>().join("; ")
+        };
+        let times = entry["times"].as_u64().unwrap_or(1);
+        let outcome = text(&entry["outcome"]);
+        vec![
+            text(&entry["index"]),
+            text(&entry["principal"]),
+            text(&entry["source"]),
+            text(&entry["call"]),
+            if times > 1 { format!("{outcome} ×{times}") } else { outcome },
+            text(&entry["detail"]),
+            lines("before"),
+            lines("after"),
+        ]
+    };
+    Listing {
+        headers: vec![
+            "INDEX",
+            "PRINCIPAL",
+            "SOURCE",
+            "CALL",
+            "OUTCOME",
+            "DETAIL",
+            "BEFORE",
+            "AFTER",
+        ],
+        narrow: 6,
+        rows: entries.iter().map(cells).collect(),
+        json: Value::from(entries.to_vec()),
+    }
+}
+
+/// What each master has on record, and whether they agree at the last entry that all of them have.
+async fn verify(client: &mut Client, output: Output) -> Result<(), Failure> {
+    let masters = client.masters().to_vec();
+    let ask = async |query: &str| {
+        let mut answers = Vec::new();
+        for master in &masters {
+            let answer = client.get_at(master, &format!("/api/v1/audit/verify{query}")).await;
+            answers.push((master.clone(), answer));
+        }
+        answers
+    };
+    let answers = ask("").await;
+    let ends =
+        answers.iter().filter_map(|(_, answer)| last(answer.as_ref().ok()?)?["last"].as_u64());
+    let Some(common) = ends.min() else { return report(output, &answers, None) };
+    let at_common = ask(&format!("?upto={common}")).await;
+    let digests = at_common.iter().filter_map(|(_, answer)| last(answer.as_ref().ok()?));
+    let mut digests: Vec<String> = digests.map(|end| text(&end["sha256"])).collect();
+    digests.dedup();
+    report(output, &answers, Some((common, digests.len() == 1)))
+}
+
+fn last(answer: &Value) -> Option<&Value> {
+    answer.as_array()?.last()
+}
+
+fn report(
+    output: Output,
+    answers: &[(String, Result<Value, String>)],
+    common: Option<(u64, bool)>,
+) -> Result<(), Failure> {
+    let is_sound = |answer: &Result<Value, String>| {
+        answer.as_ref().is_ok_and(|found| found.as_array().is_some_and(|all| all.len() <= 1))
+    };
+    if output.is_data() {
+        let of = |(place, answer): &(String, Result<Value, String>)| match answer {
+            Ok(found) => json!({"at": place, "unbroken": found}),
+            Err(error) => json!({"at": place, "error": error}),
+        };
+        let each: Vec<Value> = answers.iter().map(of).collect();
+        let equal = common.map(|(_, is_equal)| is_equal);
+        print_data(output, &json!({"records": each, "equal": equal}))?;
+    } else {
+        for (place, answer) in answers {
+            match answer {
+                Err(error) => print_line(&format!("{place}: {error}"))?,
+                Ok(found) => {
+                    for part in found.as_array().into_iter().flatten() {
+                        let (first, last) = (&part["first"], &part["last"]);
+                        let digest = text(&part["sha256"]);
+                        print_line(&format!("{place}: unbroken from {first} to {last}, {digest}"))?;
+                    }
+                }
+            }
+        }
+        if let Some((at, true)) = common {
+            print_line(&format!("all that answered agree at entry {at}"))?;
+        }
+    }
+    if let Some((at, false)) = common {
+        return Err(Failure::Refused(format!("the masters disagree at entry {at}")));
+    }
+    match answers.iter().find(|(_, answer)| !is_sound(answer)) {
+        None => Ok(()),
+        Some((place, _)) => Err(Failure::Refused(format!(
+            "{place}: its record has gaps or was changed, or was not shown"
+        ))),
+    }
+}

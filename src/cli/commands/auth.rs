@@ -1,0 +1,158 @@
+//! `holdfast auth`: what the caller may do, the access control lists of the cluster, and the hash
+//! that takes the place of a secret in a credential file.
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::cli::client::Client;
+use crate::cli::client::call::query;
+use crate::cli::mutation::{Mutation, show_dry_run};
+use crate::cli::output::{Output, print, print_data};
+use crate::exit::Failure;
+
+/// The commands of this noun.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Say whether the caller may do something
+    #[command(name = "can-i", after_help = ACTIONS)]
+    CanI(CanI),
+    /// The access control lists in force, or others in their place on every master
+    #[command(after_help = "Example: holdfast auth acls --set acls.json")]
+    Acls(Acls),
+    /// Read a secret from standard input and print the hash that takes its place in --credentials
+    #[command(after_help = "Example: holdfast auth hash < secret.txt")]
+    Hash,
+}
+
+/// For `--help`.
+const ACTIONS: &str = "\
+An action is a key of the access control lists, such as reserve_resources, update_quotas or
+manage_servers; reserve, unreserve, create, destroy and resize are short for those of resources.
+The object is a role, a principal or a user, as in the lists; without one any is meant.
+
+Example: holdfast auth can-i reserve ads";
+
+/// Flags of `auth can-i`.
+#[derive(Debug, Args)]
+pub(crate) struct CanI {
+    /// What
+    action: String,
+    /// To what
+    object: Option<String>,
+    /// Ask about this principal instead; for whoever may see the lists
+    #[arg(long = "as", value_name = "PRINCIPAL")]
+    other: Option<String>,
+}
+
+/// Flags of `auth acls`.
+#[derive(Debug, Args)]
+pub(crate) struct Acls {
+    /// File with Mesos' JSON to put in force
+    #[arg(long, value_name = "FILE", conflicts_with = "reset")]
+    set: Option<std::path::PathBuf>,
+    /// Go back to the lists of each master's --acls
+    #[arg(long)]
+    reset: bool,
+    /// Also when the caller may not replace them any more
+    #[arg(long, requires = "set")]
+    force: bool,
+    #[command(flatten)]
+    mutation: Mutation,
+}
+
+/// Runs it.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    command: Command,
+) -> Result<(), Failure> {
+    match command {
+        Command::CanI(asked) => can_i(client, output, &asked).await,
+        Command::Acls(asked) => acls(client, output, asked).await,
+        Command::Hash => hash(),
+    }
+}
+
+async fn can_i(client: &mut Client, output: Output, asked: &CanI) -> Result<(), Failure> {
+    let answer = client.get(&question(asked)).await?;
+    let may = answer["allowed"] == true;
+    match output.is_data() {
+        true => print_data(output, &answer)?,
+        false => print(if may { "yes\n" } else { "no\n" })?,
+    }
+    match may {
+        true => Ok(()),
+        false => Err(Failure::Refused("not allowed".to_owned())),
+    }
+}
+
+/// The question as path and query.
+fn question(asked: &CanI) -> String {
+    let action = match asked.action.as_str() {
+        "reserve" => "reserve_resources",
+        "unreserve" => "unreserve_resources",
+        "create" => "create_volumes",
+        "destroy" => "destroy_volumes",
+        "resize" => "resize_volumes",
+        key => key,
+    };
+    let given = [("object", &asked.object), ("principal", &asked.other)];
+    let given = given.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
+    query("/api/v1/acls/may", [("action", action)].into_iter().chain(given))
+}
+
+async fn acls(client: &mut Client, output: Output, asked: Acls) -> Result<(), Failure> {
+    let lists: Value = match &asked.set {
+        None if !asked.reset => {
+            return print_data(output, &client.get("/api/v1/acls").await?);
+        }
+        None => json!(null),
+        Some(path) => {
+            let usage = |error: &dyn std::fmt::Display| {
+                Failure::Usage(format!("--set {}: {error}", path.display()))
+            };
+            let text = std::fs::read_to_string(path).map_err(|error| usage(&error))?;
+            serde_json::from_str(&text).map_err(|error| usage(&error))?
+        }
+    };
+    let mutation = asked.mutation.forced(asked.force);
+    let accepted = client.execute(&mutation.call("/api/v1/acls", &lists)).await?;
+    match mutation.is_dry_run() {
+        true => show_dry_run(&accepted.body.unwrap_or_default(), output),
+        false => print("the lists are in force\n"),
+    }
+}
+
+/// The secret comes by standard input, so that no list of processes shows it.
+fn hash() -> Result<(), Failure> {
+    let mut secret = String::new();
+    std::io::stdin()
+        .read_line(&mut secret)
+        .map_err(|error| Failure::Usage(format!("standard input: {error}")))?;
+    let secret = secret.trim_end_matches(['\r', '\n']);
+    if secret.is_empty() {
+        return Err(Failure::Usage("expected a secret on standard input".to_owned()));
+    }
+    print(&format!("{}\n", master::auth::hash(secret)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn questions() {
+        let ask = |action: &str, object: Option<&str>, other: Option<&str>| {
+            let [object, other] = [object, other].map(|text| text.map(str::to_owned));
+            question(&CanI { action: action.to_owned(), object, other })
+        };
+        assert_eq!(
+            ask("reserve", Some("a/b c"), None),
+            "/api/v1/acls/may?action=reserve_resources&object=a/b%20c"
+        );
+        assert_eq!(
+            ask("manage_servers", None, Some("ops&co")),
+            "/api/v1/acls/may?action=manage_servers&principal=ops%26co"
+        );
+    }
+}

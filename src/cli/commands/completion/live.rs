@@ -1,0 +1,181 @@
+//! Names and ids that only the cluster knows, for the shell that completes one. The cluster is the
+//! one that the line so far would ask. Whoever waits for a key does not wait long: when nobody
+//! answers at once, nothing is offered and nothing is said.
+
+use std::ffi::OsStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Args as _, Command};
+use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
+use serde_json::Value;
+
+use crate::cli::client::target::Target;
+use crate::cli::client::{Client, context};
+use crate::cli::output::{escape, text};
+use crate::cli::{resolve, take};
+use crate::exit::Failure;
+
+/// How long a master may take.
+const DEADLINE: Duration = Duration::from_millis(500);
+
+/// Any master may answer, with what it has; more than these nobody reads.
+const QUERY: &str = "?consistency=stale&limit=1000";
+
+/// What an argument names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Noun {
+    Agent,
+    Context,
+    Framework,
+    Operation,
+    Reservation,
+    Role,
+    Server,
+    Volume,
+}
+
+/// Arguments that name something there is, and the command that they belong to; none is any.
+const NAMED: [(&str, &str, Noun); 15] = [
+    ("", "agent", Noun::Agent),
+    ("", "context", Noun::Context),
+    ("", "framework", Noun::Framework),
+    ("", "role", Noun::Role),
+    ("context", "name", Noun::Context),
+    ("operation", "id", Noun::Operation),
+    ("reservation delete", "id", Noun::Reservation),
+    ("server promote", "id", Noun::Server),
+    ("server remove", "id", Noun::Server),
+    ("server replace", "old", Noun::Server),
+    ("server transfer-leader", "to", Noun::Server),
+    ("volume destroy", "id", Noun::Volume),
+    ("volume grow", "id", Noun::Volume),
+    ("volume inspect", "id", Noun::Volume),
+    ("volume shrink", "id", Noun::Volume),
+];
+
+/// Something there is: by which names it may be called, the handiest first, and what it is.
+type Entry = (Vec<String>, String);
+
+/// Lets arguments that name something ask for it. `words` are the line so far.
+pub(super) fn attach(command: Command, words: &[String]) -> Command {
+    attach_below(command, "", &Arc::from(asking(words)))
+}
+
+fn attach_below(command: Command, path: &str, asking: &Arc<[String]>) -> Command {
+    let command = command.mut_args(|argument| {
+        let name = argument.get_id().as_str();
+        let noun = NAMED.iter().find(|(command, known, _)| {
+            let belongs = path
+                .strip_prefix(command)
+                .is_some_and(|rest| command.is_empty() || rest.is_empty() || rest.starts_with(' '));
+            *known == name && belongs
+        });
+        let Some((_, _, noun)) = noun.copied() else { return argument };
+        let asking = Arc::clone(asking);
+        let complete = move |typed: &OsStr| candidates(noun, &asking, &typed.to_string_lossy());
+        argument.add(ArgValueCompleter::new(complete))
+    });
+    command.mut_subcommands(|below| {
+        let path = format!("{path} {}", below.get_name());
+        attach_below(below, path.trim_start(), asking)
+    })
+}
+
+/// A command line that asks the same cluster as the one that is being typed.
+fn asking(words: &[String]) -> Vec<String> {
+    let target = Target::augment_args(Command::new("target"));
+    let is_known = |word: &str| {
+        let name = word.strip_prefix("--").map(|word| word.split('=').next().unwrap_or(word));
+        name.is_some_and(|name| target.get_arguments().any(|flag| flag.get_long() == Some(name)))
+    };
+    let mut line = Vec::new();
+    // The last word is not finished.
+    let mut words = words.iter().take(words.len().saturating_sub(1));
+    while let Some(word) = words.next() {
+        if is_known(word) {
+            line.push(word.clone());
+            // All of them have a value.
+            if !word.contains('=') {
+                line.extend(words.next().cloned());
+            }
+        }
+    }
+    line.push("status".to_owned());
+    line
+}
+
+/// What begins as `typed` does.
+fn candidates(noun: Noun, asking: &[String], typed: &str) -> Vec<CompletionCandidate> {
+    let mut found: Vec<(String, String)> = Vec::new();
+    for (names, meaning) in entries(noun, asking).unwrap_or_default() {
+        let fits = |name: &String| !name.is_empty() && name.starts_with(typed);
+        let name = names.into_iter().find(fits);
+        found.extend(name.map(|name| (name, meaning)));
+    }
+    found.dedup_by(|one, other| one.0 == other.0);
+    let candidate = |(name, meaning): (String, String)| {
+        CompletionCandidate::new(name).help(Some(escape::line(meaning).into()))
+    };
+    found.into_iter().map(candidate).collect()
+}
+
+fn entries(noun: Noun, asking: &[String]) -> Result<Vec<Entry>, Failure> {
+    if noun == Noun::Context {
+        return Ok(context::names().into_iter().map(|name| (vec![name], String::new())).collect());
+    }
+    let taken = take(asking)?;
+    let (mut client, _) = taken.cli.target.client(&taken.matches)?;
+    client.be_quiet();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::Refused(error.to_string()))?;
+    runtime.block_on(async {
+        let asked = tokio::time::timeout(DEADLINE, ask(noun, &mut client)).await;
+        asked.unwrap_or_else(|_| Err(Failure::NoLeader("no answer".to_owned())))
+    })
+}
+
+async fn ask(noun: Noun, client: &mut Client) -> Result<Vec<Entry>, Failure> {
+    let (path, list) = match noun {
+        Noun::Agent => ("/api/v1/agents", None),
+        Noun::Framework => ("/frameworks", Some("frameworks")),
+        Noun::Operation => ("/api/v1/operations", None),
+        Noun::Reservation => ("/api/v1/reservations", None),
+        Noun::Role => ("/roles", Some("roles")),
+        Noun::Server => ("/api/v1/servers", None),
+        Noun::Volume => ("/api/v1/volumes", None),
+        Noun::Context => return Ok(Vec::new()),
+    };
+    let answer = client.get(&format!("{path}{QUERY}")).await?;
+    let list = list.map_or(&answer, |key| &answer[key]);
+    Ok(list.as_array().into_iter().flatten().map(|entry| described(noun, entry)).collect())
+}
+
+fn described(noun: Noun, entry: &Value) -> Entry {
+    let [id, name, role] = ["id", "name", "role"].map(|key| text(&entry[key]));
+    let short = |id: &str| resolve::short(id).unwrap_or_default().to_owned();
+    match noun {
+        Noun::Agent => {
+            let (host, presence) = (text(&entry["hostname"]), text(&entry["presence"]));
+            let meaning = format!("{host}, {}", presence.to_lowercase());
+            (vec![short(&id), host, id], meaning)
+        }
+        Noun::Framework => (vec![short(&id), name.clone(), id], name),
+        Noun::Operation => {
+            let meaning = format!("{} {}", text(&entry["type"]), text(&entry["state"]));
+            (vec![text(&entry["operation_id"])], meaning)
+        }
+        Noun::Reservation => {
+            let id = text(&entry["reservation_id"]);
+            (vec![short(&id), id], place(&role, entry))
+        }
+        Noun::Role | Noun::Context => (vec![name], String::new()),
+        Noun::Server => (vec![id], format!("{role} {}", text(&entry["advertise"]))),
+        Noun::Volume => (vec![id], place(&role, entry)),
+    }
+}
+
+fn place(role: &str, entry: &Value) -> String {
+    let agent = text(&entry["agent_id"]);
+    format!("{role} on {}", resolve::short(&agent).unwrap_or(&agent))
+}

@@ -1,0 +1,52 @@
+//! `holdfast completion`: the scripts that shells complete command lines with, and the answer that
+//! these get from this program at each press of the key. Commands and flags come from the
+//! definitions that `--help` prints. Next: `completion/live.rs` (what only the cluster knows).
+
+mod live;
+
+use std::ffi::OsString;
+
+use clap_complete::{Shell, engine};
+
+use super::manual;
+use crate::cli::output::{escape, print};
+use crate::exit::Failure;
+
+/// The word behind `holdfast` with which the scripts ask; not for users.
+pub(crate) const ASK: &str = "__complete";
+
+/// Prints the script for a shell.
+pub(crate) fn script(shell: Shell) -> Result<(), Failure> {
+    match shell {
+        Shell::Bash => print(include_str!("holdfast.bash")),
+        Shell::Zsh => print(include_str!("holdfast.zsh")),
+        Shell::Fish => print(include_str!("holdfast.fish")),
+        // These know commands and flags only.
+        other => {
+            let mut script = Vec::new();
+            clap_complete::generate(other, &mut manual::all(), "holdfast", &mut script);
+            print(&String::from_utf8_lossy(&script))
+        }
+    }
+}
+
+/// Prints what may stand in the place of the last of `words`, a line each, with what it means
+/// behind a tab. The first one is the program itself.
+pub(crate) fn complete(words: &[String]) -> Result<(), Failure> {
+    let Some((typed, _)) = words.split_last() else { return Ok(()) };
+    let mut command = live::attach(manual::all(), words);
+    let folder = std::env::current_dir().ok();
+    let all = words.iter().map(OsString::from).collect();
+    let found = engine::complete(&mut command, all, words.len() - 1, folder.as_deref());
+    let lines = found.unwrap_or_default().into_iter().filter_map(|candidate| {
+        let value = candidate.get_value().to_string_lossy();
+        let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
+        let help = help.lines().next().unwrap_or_default();
+        // Flags would bury the few words that are looked for, until one is begun.
+        let is_wanted = typed.starts_with('-') || !value.starts_with('-');
+        // An escaped name would name nothing.
+        let is_wanted = is_wanted && !value.contains(escape::is_control);
+        is_wanted.then(|| format!("{value}\t{}\n", escape::line(help)))
+    });
+    print(&lines.collect::<String>())
+}

@@ -1,0 +1,171 @@
+//! `holdfast context list|show|use|set|remove`. Changes leave the rest of the file as it is
+//! written, with its comments.
+
+use std::fs;
+use std::path::Path;
+
+use clap::{ArgMatches, Subcommand};
+use serde_json::{Map, Value, json};
+use toml_edit::{Array, DocumentMut, Item, Table, value};
+
+use crate::cli::client::context::{CONTEXTS, CURRENT, FLAGS, File};
+use crate::cli::client::target::{id, is_typed};
+use crate::cli::listing::Listing;
+use crate::cli::output::{Output, print, print_data, print_line, table, text};
+use crate::exit::Failure;
+
+/// The commands of this noun.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List the contexts
+    #[command(after_help = "Example: holdfast context list")]
+    List,
+    /// Show the flags that a context keeps
+    #[command(after_help = "Example: holdfast context show production")]
+    Show {
+        /// Its name [default: the current one]
+        name: Option<String>,
+    },
+    /// Ask this cluster from now on, when nothing else is said
+    #[command(after_help = "Example: holdfast context use production")]
+    Use {
+        /// Its name
+        name: String,
+    },
+    /// Keep the flags of this command line under a name: --master, and who asks and how
+    #[command(after_help = "Example: holdfast context set production --master 10.0.0.1:5050 \
+                            --tls-ca ca.pem")]
+    Set {
+        /// The name
+        name: String,
+    },
+    /// Forget a context; its cluster does not notice
+    #[command(after_help = "Example: holdfast context remove production")]
+    Remove {
+        /// Its name
+        name: String,
+    },
+}
+
+/// Runs one.
+pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Result<(), Failure> {
+    let file = File::read()?;
+    match command {
+        Command::List => list(&file)?.print(output),
+        Command::Show { name } => {
+            let name = name.as_deref().or(file.current()).ok_or_else(|| {
+                Failure::Refused("there is no current context; see: holdfast context list".into())
+            })?;
+            show(output, &kept(&file, name)?)
+        }
+        Command::Use { name } => {
+            let flags = file.context(&name, "context use")?;
+            let mut document = document(&file)?;
+            document[CURRENT] = value(&name);
+            write(&file.path, &document)?;
+            let masters = flags.into_iter().find(|(flag, _)| *flag == "master");
+            let masters = masters.map(|(_, masters)| format!(": {}", masters.join(",")));
+            print_line(&format!("the current context is {name}{}", masters.unwrap_or_default()))
+        }
+        Command::Set { name } => {
+            let mut document = document(&file)?;
+            let contexts = document.entry(CONTEXTS).or_insert_with(|| {
+                // Without a line of its own: [context.production] says it all.
+                let mut contexts = Table::new();
+                contexts.set_implicit(true);
+                Item::Table(contexts)
+            });
+            contexts[name.as_str()] = Item::Table(typed(matches)?);
+            write(&file.path, &document)?;
+            print_line(&format!("{} keeps {name}; see: holdfast context use", file.path.display()))
+        }
+        Command::Remove { name } => {
+            file.context(&name, "context remove")?;
+            let mut document = document(&file)?;
+            if let Some(contexts) = document[CONTEXTS].as_table_like_mut() {
+                contexts.remove(&name);
+            }
+            if file.current() == Some(name.as_str()) {
+                document.remove(CURRENT);
+            }
+            write(&file.path, &document)?;
+            print_line(&format!("{} has {name} no longer", file.path.display()))
+        }
+    }
+}
+
+/// A context as a value.
+fn kept(file: &File, name: &str) -> Result<Value, Failure> {
+    let flags = file.context(name, "context")?.into_iter();
+    let flags = flags.map(|(flag, values)| (flag.to_owned(), json!(values.join(","))));
+    let is_current = file.current() == Some(name);
+    let own = [("name".to_owned(), json!(name)), ("current".to_owned(), json!(is_current))];
+    Ok(Value::Object(own.into_iter().chain(flags).collect::<Map<_, _>>()))
+}
+
+fn list(file: &File) -> Result<Listing, Failure> {
+    let contexts = file.names().into_iter().map(|name| kept(file, name));
+    let contexts: Vec<Value> = contexts.collect::<Result<_, _>>()?;
+    let cells = |context: &Value| {
+        let mark = if context["current"] == true { "*" } else { "" };
+        let mut cells = vec![text(&context["name"]), mark.to_owned()];
+        cells.extend(FLAGS.map(|flag| text(&context[flag])));
+        cells
+    };
+    let rows = contexts.iter().map(cells).collect();
+    let headers = ["NAME", "CURRENT", "MASTER", "PRINCIPAL", "CREDENTIAL", "TLS-CA", "TLS-CERT"];
+    let headers = headers.into_iter().chain(["TLS-KEY"]).collect();
+    Ok(Listing { headers, narrow: 5, rows, json: json!(contexts) })
+}
+
+fn show(output: Output, context: &Value) -> Result<(), Failure> {
+    if output.is_data() {
+        return print_data(output, context);
+    }
+    let keys = ["name", "current"].into_iter().chain(FLAGS);
+    let facts: Vec<[String; 2]> = keys.map(|key| [key.to_owned(), text(&context[key])]).collect();
+    print(&table::render(&["FIELD", "VALUE"], &facts))
+}
+
+/// What the command line says of a cluster, to be kept.
+fn typed(matches: &ArgMatches) -> Result<Table, Failure> {
+    if is_typed(matches, "secret") {
+        let text = "a context keeps no secret: put it into a file, and name that by --credential";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+    if !is_typed(matches, "master") {
+        let text = "context set: --master is missing: expected the addresses of the masters";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+    let mut context = Table::new();
+    for flag in FLAGS.into_iter().filter(|flag| is_typed(matches, flag)) {
+        let values = matches.get_raw(&id(flag)).into_iter().flatten();
+        let mut values: Vec<String> =
+            values.map(|value| value.to_string_lossy().into_owned()).collect();
+        let is_file = !["master", "principal"].contains(&flag);
+        if is_file {
+            // It is to be found from every directory.
+            for value in &mut values {
+                let path = std::path::absolute(&value);
+                let path = path.map_err(|error| Failure::Usage(format!("--{flag}: {error}")))?;
+                *value = path.display().to_string();
+            }
+        }
+        context[flag] = match (flag, values.as_slice()) {
+            ("master", values) => value(values.iter().collect::<Array>()),
+            (_, values) => value(values.join(",")),
+        };
+    }
+    Ok(context)
+}
+
+fn document(file: &File) -> Result<DocumentMut, Failure> {
+    let document = file.text.parse::<DocumentMut>();
+    document.map_err(|error| Failure::Usage(format!("{}: {error}", file.path.display())))
+}
+
+fn write(path: &Path, document: &DocumentMut) -> Result<(), Failure> {
+    let folder = path.parent().unwrap_or(Path::new("."));
+    let written = fs::create_dir_all(folder).and_then(|()| fs::write(path, document.to_string()));
+    written.map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))
+}

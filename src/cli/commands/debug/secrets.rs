@@ -1,0 +1,155 @@
+//! Takes secrets out of what is given away. What looks like one is taken for one: a line that lost
+//! a harmless word still helps, a password that got out does not come back. Must not know where a
+//! text is from.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use regex::Regex;
+use serde_json::Value;
+
+use crate::cli::client::Credential;
+
+/// What stands in the place of a secret.
+const REMOVED: &str = "<removed>";
+
+/// Words in the names of what nobody else may know.
+const WORDS: [&str; 6] = ["secret", "password", "passwd", "token", "authorization", "private_key"];
+
+/// Secrets by their form, with what is left of the place.
+const FORMS: [(&str, &str); 5] = [
+    (r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----", ""),
+    // A hash that a password can be guessed by.
+    (r"\$argon2[a-z]*\$[A-Za-z0-9$=,+/.]+", ""),
+    (r#"(?i)(authorization\W+(?:basic|bearer)\s+)[^\s"',\\]+"#, "${1}"),
+    // `secret: x`, `"secret":"x"`, `secret=Some("x")`, and the like inside of a text.
+    (
+        r#"(?ix)((?:secret|password|passwd|token|private_key) ["'\\]* \s* [:=] \s* (?:\w+\()*)
+           (?: \\? "[^"]*" | '[^']*' | [^\s"',;)}&]+ )"#,
+        "${1}",
+    ),
+    // `name:secret@host:port`.
+    (r#"([\w.-]+:)[^\s"'@]+@"#, "${1}"),
+];
+
+/// Knows secrets when it sees them.
+pub(super) struct Secrets {
+    forms: Vec<(Regex, String)>,
+    /// The caller's own, in each way that it may be written.
+    own: Vec<String>,
+}
+
+impl Secrets {
+    /// Those that have a form, and that of the caller.
+    pub(super) fn new(caller: Option<&Credential>) -> Self {
+        let forms = FORMS.iter().map(|(form, left)| {
+            let end = if form.ends_with('@') { "@" } else { "" };
+            (Regex::new(form).expect("a constant"), format!("{left}{REMOVED}{end}"))
+        });
+        let own = caller.filter(|caller| !caller.secret.is_empty()).map(|caller| {
+            let basic = STANDARD.encode(format!("{}:{}", caller.principal, caller.secret));
+            [basic, caller.secret.clone()]
+        });
+        Self { forms: forms.collect(), own: own.into_iter().flatten().collect() }
+    }
+
+    /// The text without them.
+    pub(super) fn removed(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for own in &self.own {
+            text = text.replace(own, REMOVED);
+        }
+        for (form, left) in &self.forms {
+            text = form.replace_all(&text, left).into_owned();
+        }
+        text
+    }
+
+    /// Takes them out of all texts in a value, and whatever is named as one.
+    pub(super) fn remove(&self, value: &mut Value) {
+        match value {
+            Value::String(text) => *text = self.removed(text),
+            Value::Array(list) => list.iter_mut().for_each(|value| self.remove(value)),
+            Value::Object(object) => {
+                // Labels and flags are pairs.
+                let is_secret_pair = ["key", "name"]
+                    .iter()
+                    .any(|key| object.get(*key).and_then(Value::as_str).is_some_and(is_secret));
+                for (name, value) in object {
+                    let is_named = is_secret(name) || (is_secret_pair && name == "value");
+                    match value {
+                        Value::String(text) if is_named && !text.is_empty() => {
+                            REMOVED.clone_into(text);
+                        }
+                        value => self.remove(value),
+                    }
+                }
+            }
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+    }
+}
+
+fn is_secret(name: &str) -> bool {
+    let name = name.to_lowercase().replace('-', "_");
+    WORDS.iter().any(|word| name.contains(word))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn secrets() -> Secrets {
+        let (principal, secret) = ("ops".to_owned(), "hunter2".to_owned());
+        Secrets::new(Some(&Credential { principal, secret }))
+    }
+
+    #[test]
+    fn secrets_in_texts() {
+        for text in [
+            "called with hunter2 by ops",
+            "authorization: Basic b3BzOmh1bnRlcjI=",
+            "Authorization: Bearer x-hidden-x",
+            r#"{"principal":"ops","secret":"x-hidden-x"}"#,
+            r#"body={\"secret\": \"x hidden x\"}"#,
+            r#"Credential { secret: Some("x-hidden-x") }"#,
+            "HOLDFAST_SECRET=x-hidden-x holdfast",
+            "labels: {password: x-hidden-x}",
+            "--join https://ops:x-hidden-x@10.0.0.1:5050",
+            "--join ops:x-hidden/x@10.0.0.1:5050",
+            "$argon2id$v=19$m=65536,t=2,p=1$aGlkZGVu$aGlkZGVu",
+            "-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----",
+        ] {
+            let told = secrets().removed(text);
+            assert!(told.contains(REMOVED), "{told}");
+            for hidden in ["hunter2", "b3Bz", "hidden", "aGlkZGVu"] {
+                assert!(!told.contains(hidden), "{told}");
+            }
+        }
+    }
+
+    #[test]
+    fn other_texts_stay() {
+        for text in [
+            "INFO leads term=7 index=1042 agent_id=4ex4si26u2saqzhkral-S0",
+            "agent slave(1)@127.0.0.1:5061 registered",
+            "master_raft_term 7\nmaster_role_resources_reserved{role=\"ads\"} 64",
+            "credentials=/etc/holdfast/credentials.json",
+        ] {
+            assert_eq!(secrets().removed(text), text);
+        }
+    }
+
+    #[test]
+    fn secrets_in_values() {
+        let mut value = json!({"flags": {"credentials": "/etc/c.json", "auth-token": "t"}, "mb": 1,
+            "labels": [{"key": "db_password", "value": "p"}, {"key": "env", "value": "prod"}],
+            "text": "by hunter2"});
+        secrets().remove(&mut value);
+        let expected = json!({"flags": {"credentials": "/etc/c.json", "auth-token": REMOVED},
+            "mb": 1, "labels": [{"key": "db_password", "value": REMOVED},
+            {"key": "env", "value": "prod"}], "text": format!("by {REMOVED}")});
+        assert_eq!(value, expected);
+    }
+}

@@ -1,0 +1,416 @@
+//! What is wrong with a cluster, judged by what its masters say, and what to do about it. Asks
+//! nobody.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::cli::output::text;
+
+/// Entries that a master may lack while it keeps up.
+const LAG_MAX: u64 = 10_000;
+/// A quarter of the shortest election timeout: the masters themselves warn beyond it.
+const FSYNC_MAX: f64 = 0.075;
+/// Seconds of round trip between masters beyond which callers notice it.
+const ROUND_TRIP_MAX: f64 = 0.05;
+/// Seconds by which clocks may differ before people are confused by what they read.
+const CLOCKS_MAX: f64 = 1.0;
+/// Agents that a finding names.
+const NAMED_MAX: usize = 5;
+
+/// What was seen of a cluster.
+#[derive(Debug, Default)]
+pub(super) struct Picture {
+    pub(super) masters: Vec<Master>,
+    /// Members as the leader sees them.
+    pub(super) members: Vec<Value>,
+    /// Agents as the leader knows them.
+    pub(super) agents: Vec<Value>,
+}
+
+/// One master that was asked.
+#[derive(Debug)]
+pub(super) struct Master {
+    pub(super) address: String,
+    /// What it says of itself, or why it does not.
+    pub(super) answer: Result<Value, String>,
+    pub(super) round_trip: Option<Duration>,
+    /// Seconds by which its clock is ahead of this machine's.
+    pub(super) clock_ahead: Option<f64>,
+}
+
+/// Whether something has to be done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Weight {
+    Wrong,
+    Note,
+}
+
+/// One thing that was found.
+#[derive(Debug)]
+pub(super) struct Finding {
+    pub(super) weight: Weight,
+    pub(super) what: String,
+    pub(super) advice: String,
+}
+
+impl Finding {
+    fn wrong(what: String, advice: impl Into<String>) -> Self {
+        Self { weight: Weight::Wrong, what, advice: advice.into() }
+    }
+
+    fn note(what: String, advice: impl Into<String>) -> Self {
+        Self { weight: Weight::Note, what, advice: advice.into() }
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let weight = match self.weight {
+            Weight::Wrong => "wrong",
+            Weight::Note => "note",
+        };
+        json!({"weight": weight, "what": self.what, "advice": self.advice})
+    }
+}
+
+impl Picture {
+    /// The answers of the masters that gave one.
+    fn servers(&self) -> impl Iterator<Item = &Value> {
+        self.masters.iter().filter_map(|master| master.answer.as_ref().ok())
+    }
+
+    /// What a master says to somebody who may not ask: it is no silence.
+    pub(super) fn refusal(&self) -> Option<&str> {
+        let mut reasons = self.masters.iter().filter_map(|master| master.answer.as_ref().err());
+        let refusal = reasons.find(|why| ["(401)", "(403)"].iter().any(|code| why.contains(code)));
+        refusal.map(String::as_str)
+    }
+
+    /// The leader that the newest term knows of.
+    pub(super) fn leader(&self) -> Option<&Value> {
+        let knowing = self.servers().filter(|server| server["leader"].is_object());
+        knowing.max_by_key(|server| server["term"].as_u64()).map(|server| &server["leader"])
+    }
+}
+
+/// Everything that is worth saying, what is wrong first.
+pub(super) fn all(picture: &Picture) -> Vec<Finding> {
+    let masters = picture.masters.iter();
+    let mut findings: Vec<Finding> =
+        masters.flat_map(|master| of_master(master, &picture.members)).collect();
+    findings.extend(leadership(picture));
+    findings.extend(picture.members.iter().filter_map(of_member));
+    findings.extend(slowest_link(picture));
+    findings.extend(voters(&picture.members));
+    findings.extend(clocks(&picture.masters));
+    findings.extend(versions(picture));
+    findings.extend(agents(&picture.agents));
+    findings.sort_by_key(|finding| finding.weight != Weight::Wrong);
+    findings
+}
+
+fn of_master(master: &Master, members: &[Value]) -> Vec<Finding> {
+    let server = match &master.answer {
+        Ok(server) => server,
+        Err(_) if is_stranger(&master.address, members) => {
+            let what = format!("{} does not answer, and is no member", master.address);
+            let advice = "take it out of --master or HOLDFAST_MASTER";
+            return vec![Finding::note(what, advice)];
+        }
+        Err(reason) => {
+            let what = format!("{} does not answer: {reason}", master.address);
+            let advice = "start it; if it is lost, put another in its place: holdfast server \
+                          replace";
+            return vec![Finding::wrong(what, advice)];
+        }
+    };
+    let name = format!("master {}", server["id"]);
+    let mut findings = Vec::new();
+    if server["disk_full"] == true {
+        let what = format!("the disk of {name} is full");
+        findings.push(Finding::wrong(what, "make room where its --work-dir is"));
+    }
+    if let Some(seconds) = server["disk_stalled_seconds"].as_f64() {
+        let what = format!("the disk of {name} has not answered for {seconds:.0} s");
+        findings.push(Finding::wrong(what, "look at the kernel's log and the storage below"));
+    }
+    if let Some(seconds) = server["fsync_p99_seconds"].as_f64().filter(|p99| *p99 > FSYNC_MAX) {
+        let milliseconds = seconds * 1000.0;
+        let what = format!("one in 100 writes of {name} takes {milliseconds:.0} ms or longer");
+        let advice = "give its --work-dir a faster disk, or one that nobody else writes to";
+        findings.push(Finding::wrong(what, advice));
+    }
+    if server["quarantine"].is_object() {
+        let what = format!("the state of {name} differs from that of the majority, and is rebuilt");
+        findings.push(Finding::wrong(what, "test the memory and the disk of its machine"));
+    }
+    findings
+}
+
+/// Whether the cluster knows the addresses of all its members, and this is none of them.
+fn is_stranger(address: &str, members: &[Value]) -> bool {
+    let is_another =
+        |member: &Value| member["advertise"].as_str().is_some_and(|advertise| advertise != address);
+    !members.is_empty() && members.iter().all(is_another)
+}
+
+fn leadership(picture: &Picture) -> Option<Finding> {
+    let Some(leader) = picture.leader() else {
+        let advice = "a majority of the masters has to run and to reach each other at their peer \
+                      addresses";
+        return Some(Finding::wrong("nobody leads".to_owned(), advice));
+    };
+    let apart = picture.servers().find(|server| server["leader"]["id"] != leader["id"])?;
+    let what = format!("master {} does not follow master {}", apart["id"], leader["id"]);
+    let advice = "an election is over within a second: ask again, then look at the line between \
+                  them and at its log";
+    Some(Finding::wrong(what, advice))
+}
+
+fn of_member(member: &Value) -> Option<Finding> {
+    let (id, peer) = (&member["id"], text(&member["peer"]));
+    if member["answering"] == false {
+        let what = format!("the leader does not reach master {id} at {peer}");
+        return Some(Finding::wrong(what, "start it, or open the way to that port"));
+    }
+    if let Some(lag) = member["lag"].as_u64().filter(|lag| *lag > LAG_MAX) {
+        let what = format!("master {id} is {lag} entries behind");
+        return Some(Finding::wrong(what, "wait; if the number grows, look at its disk"));
+    }
+    (member["role"] == "learner").then(|| {
+        let what = format!("master {id} is a learner and has no vote");
+        Finding::note(what, format!("make it a voter: holdfast server promote {id}"))
+    })
+}
+
+/// The slowest link that any master has measured. Elections need a round trip within the timeout.
+fn slowest_link(picture: &Picture) -> Option<Finding> {
+    let links = picture.servers().flat_map(|server| {
+        let members = server["members"].as_array().into_iter().flatten();
+        members.filter_map(move |to| Some((to["round_trip_seconds"].as_f64()?, server, to)))
+    });
+    let (trip, from, to) = links.max_by(|one, other| one.0.total_cmp(&other.0))?;
+    let timeout = from["election_timeout_seconds"].as_f64()?;
+    let (from, to, millis) = (&from["id"], &to["id"], trip * 1000.0);
+    let what = format!(
+        "network latency: a round trip from master {from} to master {to} takes {millis:.0} ms"
+    );
+    if trip > timeout {
+        let what = format!("{what}, more than the election timeout of {:.0} ms", timeout * 1000.0);
+        let advice = format!(
+            "put the masters closer together, or start all of them with --election-timeout={:.0}ms",
+            millis * 2.0
+        );
+        return Some(Finding::wrong(what, advice));
+    }
+    let advice = "a write or a linearizable read takes one round trip to a majority: put the \
+                  masters closer together if that is too slow";
+    (trip > ROUND_TRIP_MAX).then(|| Finding::note(what, advice))
+}
+
+fn voters(members: &[Value]) -> Option<Finding> {
+    let count = members.iter().filter(|member| member["role"] == "voter").count();
+    let what = match count {
+        1 => "there is one voter: the cluster stops with it".to_owned(),
+        2 | 4 | 6 | 8 => {
+            format!("there are {count} voters, which bear no more losses than {} would", count - 1)
+        }
+        _ => return None,
+    };
+    Some(Finding::note(what, "add a master: holdfast master --join"))
+}
+
+fn clocks(masters: &[Master]) -> Option<Finding> {
+    let ahead = masters.iter().filter_map(|master| master.clock_ahead);
+    let first = ahead.clone().reduce(f64::min)?;
+    let last = ahead.reduce(f64::max)?;
+    if last - first > CLOCKS_MAX {
+        let what = format!("the clocks of the masters differ by {:.1} s", last - first);
+        return Some(Finding::wrong(what, "let chrony or ntpd set the clocks of all machines"));
+    }
+    (first.abs() > CLOCKS_MAX).then(|| {
+        let what =
+            format!("this machine's clock differs from the masters' by {:.1} s", first.abs());
+        Finding::note(what, "let chrony or ntpd set it")
+    })
+}
+
+fn versions(picture: &Picture) -> Option<Finding> {
+    let versions: BTreeSet<String> =
+        picture.servers().map(|server| text(&server["version"])).collect();
+    if versions.len() > 1 {
+        let versions: Vec<String> = versions.into_iter().collect();
+        let what = format!("the masters run different versions: {}", versions.join(", "));
+        return Some(Finding::note(what, "finish the upgrade"));
+    }
+    let server = picture.servers().find(|server| server["level"] != server["level_known"])?;
+    let (level, known) = (&server["level"], &server["level_known"]);
+    let what = format!("feature level {level} is in force, and the masters know {known}");
+    Some(Finding::note(what, "it rises when every master has said so: look for one that is away"))
+}
+
+/// The end of an agent's id, by which commands know it.
+fn short(id: &str) -> &str {
+    id.rsplit('-').next().unwrap_or(id)
+}
+
+fn agents(agents: &[Value]) -> impl Iterator<Item = Finding> {
+    let named = |is_meant: &dyn Fn(&Value) -> bool| {
+        let fitting = agents.iter().filter(|agent| is_meant(agent));
+        let ids: Vec<&str> =
+            fitting.map(|agent| short(agent["id"].as_str().unwrap_or_default())).collect();
+        let more = ids.len().saturating_sub(NAMED_MAX);
+        let names = ids[..ids.len() - more].join(", ");
+        let names = if more > 0 { format!("{names} and {more} more") } else { names };
+        (!ids.is_empty()).then_some(names)
+    };
+    let is_absent = |agent: &Value| {
+        agent["presence"] != "UNREGISTERED"
+            && (agent["presence"] != "HERE" || agent["connected"] == false)
+    };
+    let is_regressed = |agent: &Value| agent["discrepancy"].is_object();
+    let lacks =
+        |agent: &Value| agent["unavailable"].as_array().is_some_and(|lost| !lost.is_empty());
+    let found = [
+        named(&is_absent).map(|names| {
+            let advice = "start them; one that never comes back: holdfast agent gone";
+            Finding::wrong(format!("agents that are not there: {names}"), advice)
+        }),
+        named(&is_regressed).map(|names| {
+            let what = format!("agents whose disks are not what the masters know: {names}");
+            Finding::wrong(what, "see how, and settle it: holdfast agent reconcile")
+        }),
+        named(&lacks).map(|names| {
+            let what = format!("agents that cannot use some of their volumes: {names}");
+            let advice = "mount the missing disks and restart them; see which volumes: holdfast \
+                          agent inspect";
+            Finding::wrong(what, advice)
+        }),
+    ];
+    found.into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn server(id: u64) -> Value {
+        json!({"id": id, "role": "follower", "term": 2, "leader": {"id": 1, "advertise": "a:1"},
+            "disk_full": false, "disk_stalled_seconds": null, "fsync_p99_seconds": 0.002,
+            "election_timeout_seconds": 0.3,
+            "quarantine": null, "version": "0.1.0", "level": 3, "level_known": 3})
+    }
+
+    fn master(server: Value) -> Master {
+        let address = format!("m{}:5050", server["id"]);
+        let round_trip = Some(Duration::from_millis(1));
+        Master { address, answer: Ok(server), round_trip, clock_ahead: Some(0.01) }
+    }
+
+    fn healthy() -> Picture {
+        let member = |id: u64| {
+            let peer = "m:6050";
+            json!({"id": id, "role": "voter", "peer": peer, "advertise": format!("m{id}:5050"),
+                "answering": true, "lag": 0})
+        };
+        let agent = json!({"id": "c-S0", "presence": "HERE", "connected": true,
+            "unavailable": [], "discrepancy": null});
+        Picture {
+            masters: [1, 2, 3].map(|id| master(server(id))).into(),
+            members: [1, 2, 3].map(member).into(),
+            agents: vec![agent],
+        }
+    }
+
+    /// What is found after a change to a healthy cluster is this alone.
+    #[track_caller]
+    fn check(weight: Weight, what: &str, change: impl FnOnce(&mut Picture)) {
+        let mut picture = healthy();
+        change(&mut picture);
+        let findings = all(&picture);
+        let [finding] = findings.as_slice() else { panic!("{findings:#?}") };
+        assert!(finding.what.contains(what), "{finding:#?}");
+        assert_eq!(finding.weight, weight, "{finding:#?}");
+        assert!(!finding.advice.is_empty());
+    }
+
+    fn with(picture: &mut Picture, key: &str, value: Value) {
+        picture.masters[1].answer.as_mut().unwrap()[key] = value;
+    }
+
+    #[test]
+    fn masters() {
+        assert!(all(&healthy()).is_empty());
+        let wrong = |what: &str, key: &str, value: Value| {
+            check(Weight::Wrong, what, |picture| with(picture, key, value));
+        };
+        wrong("disk of master 2 is full", "disk_full", json!(true));
+        wrong("has not answered for 7 s", "disk_stalled_seconds", json!(7.2));
+        wrong("takes 200 ms", "fsync_p99_seconds", json!(0.2));
+        wrong("master 2 differs", "quarantine", json!({"index": 7}));
+        wrong("master 2 does not follow master 1", "leader", Value::Null);
+        check(Weight::Wrong, "m2:5050 does not answer: refused", |picture| {
+            picture.masters[1].answer = Err("refused".to_owned());
+        });
+        check(Weight::Note, "gone:5050 does not answer, and is no member", |picture| {
+            let (address, answer) = ("gone:5050".to_owned(), Err("refused".to_owned()));
+            let silent = Master { address, answer, round_trip: None, clock_ahead: None };
+            picture.masters.push(silent);
+        });
+        check(Weight::Wrong, "differ by 2.0 s", |picture| {
+            picture.masters[0].clock_ahead = Some(2.01);
+        });
+        check(Weight::Note, "this machine's clock", |picture| {
+            picture.masters.iter_mut().for_each(|master| master.clock_ahead = Some(-5.0));
+        });
+        check(Weight::Note, "0.1.0, 0.2.0", |picture| with(picture, "version", json!("0.2.0")));
+        check(Weight::Note, "feature level 3", |picture| with(picture, "level_known", json!(4)));
+        let mut closed = healthy();
+        assert_eq!(closed.refusal(), None);
+        closed.masters[1].answer = Err("401 Unauthorized. (401)\n  next: log in".to_owned());
+        assert!(closed.refusal().is_some());
+        let nobody = Picture::default();
+        assert!(all(&nobody)[0].what.contains("nobody leads"));
+    }
+
+    #[test]
+    fn slow_links() {
+        let slow = |seconds: f64| {
+            move |picture: &mut Picture| {
+                let members = json!([{"id": 1, "round_trip_seconds": 0.001},
+                    {"id": 2, "round_trip_seconds": null},
+                    {"id": 3, "round_trip_seconds": seconds}]);
+                with(picture, "members", members);
+            }
+        };
+        check(Weight::Note, "from master 2 to master 3 takes 120 ms", slow(0.12));
+        check(Weight::Wrong, "400 ms, more than the election timeout of 300 ms", slow(0.4));
+        let mut near = healthy();
+        slow(0.04)(&mut near);
+        assert!(all(&near).is_empty());
+    }
+
+    #[test]
+    fn members_and_agents() {
+        check(Weight::Wrong, "does not reach master 2 at m:6050", |picture| {
+            picture.members[1]["answering"] = json!(false);
+        });
+        check(Weight::Wrong, "master 2 is 20000 entries behind", |picture| {
+            picture.members[1]["lag"] = json!(20_000);
+        });
+        check(Weight::Note, "2 voters", |picture| drop(picture.members.pop()));
+        check(Weight::Wrong, "not there: S0", |picture| {
+            picture.agents[0]["presence"] = json!("AWAY");
+        });
+        check(Weight::Wrong, "S0, S0, S0, S0, S0 and 2 more", |picture| {
+            picture.agents[0]["connected"] = json!(false);
+            picture.agents = vec![picture.agents[0].clone(); 7];
+        });
+        check(Weight::Wrong, "not what the masters know: S0", |picture| {
+            picture.agents[0]["discrepancy"] = json!({});
+        });
+        check(Weight::Wrong, "some of their volumes: S0", |picture| {
+            picture.agents[0]["unavailable"] = json!([{}]);
+        });
+    }
+}

@@ -1,0 +1,232 @@
+//! `holdfast doctor`: asks every master and the leader, shows what they say of themselves, and
+//! names what is wrong. What is wrong is decided in `doctor/finding.rs`.
+
+mod finding;
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+
+use self::finding::{Finding, Master, Picture, Weight};
+use crate::cli::client::Client;
+use crate::cli::output::{Output, escape, print, print_data, table};
+use crate::exit::Failure;
+
+/// How often each master is asked: the first time a connection has to be made, too.
+const ROUNDS: usize = 5;
+
+/// Width of a terminal that everybody has.
+const COLUMNS: usize = 80;
+
+/// Runs it.
+pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failure> {
+    let picture = look(client).await?;
+    let findings = finding::all(&picture);
+    if output.is_data() {
+        print_data(output, &report(&picture, &findings))?;
+    } else {
+        print(&render(&picture.masters))?;
+        print("\n")?;
+        for finding in &findings {
+            print(&text(finding))?;
+        }
+    }
+    let wrong = findings.iter().filter(|finding| finding.weight == Weight::Wrong).count();
+    match (wrong, picture.leader()) {
+        (_, None) => Err(Failure::NoLeader("no master that was asked knows a leader".to_owned())),
+        (0, Some(_)) if output.is_data() => Ok(()),
+        (0, Some(_)) => {
+            let (masters, agents) = (picture.masters.len(), picture.agents.len());
+            print(&format!("all is well (masters: {masters}, agents: {agents})\n"))
+        }
+        (1, Some(_)) => Err(Failure::Refused("something is wrong".to_owned())),
+        (count, Some(_)) => Err(Failure::Refused(format!("{count} things are wrong"))),
+    }
+}
+
+/// The same for somebody who reads it later, and the addresses of the masters.
+pub(super) async fn examine(client: &mut Client) -> Result<(Vec<String>, Value), Failure> {
+    let picture = look(client).await?;
+    let report = report(&picture, &finding::all(&picture));
+    Ok((picture.masters.into_iter().map(|master| master.address).collect(), report))
+}
+
+fn report(picture: &Picture, findings: &[Finding]) -> Value {
+    let masters: Vec<Value> = picture.masters.iter().map(json).collect();
+    let findings: Vec<Value> = findings.iter().map(Finding::json).collect();
+    json!({"masters": masters, "findings": findings})
+}
+
+/// Asks the masters that were given, those that they name, and the leader about all.
+async fn look(client: &mut Client) -> Result<Picture, Failure> {
+    let mut picture = Picture::default();
+    ask_all(client, &mut picture, client.masters().to_vec()).await;
+    if let Some(refusal) = picture.refusal() {
+        return Err(Failure::Refused(refusal.to_owned()));
+    }
+    let leader = picture.leader().and_then(|leader| leader["advertise"].as_str());
+    let leader = leader.map(str::to_owned);
+    ask_all(client, &mut picture, leader.into_iter().collect()).await;
+    if picture.leader().is_none() {
+        return Ok(picture);
+    }
+    picture.members = list(client.get("/api/v1/servers").await?);
+    let others = picture.members.iter().filter_map(|member| member["advertise"].as_str());
+    let others = others.map(str::to_owned).collect();
+    ask_all(client, &mut picture, others).await;
+    picture.agents = list(client.get("/api/v1/agents").await?);
+    Ok(picture)
+}
+
+fn list(answer: Value) -> Vec<Value> {
+    match answer {
+        Value::Array(list) => list,
+        _ => Vec::new(),
+    }
+}
+
+/// Asks those of these masters that were not asked yet.
+async fn ask_all(client: &Client, picture: &mut Picture, addresses: Vec<String>) {
+    for address in addresses {
+        // A master may be given by another name than the one that it goes by.
+        let is_known = |master: &Master| {
+            let says = master.answer.as_ref().is_ok_and(|answer| answer["advertise"] == *address);
+            says || master.address == address
+        };
+        if !picture.masters.iter().any(is_known) {
+            let master = ask(client, address).await;
+            picture.masters.push(master);
+        }
+    }
+}
+
+/// Asks one master several times. The fastest round tells most of its clock.
+async fn ask(client: &Client, address: String) -> Master {
+    let mut trips = Vec::new();
+    let mut answer = Err(String::new());
+    let mut clock_ahead = None;
+    for _ in 0..ROUNDS {
+        let (begin, begin_wall) = (Instant::now(), now());
+        answer = client.get_at(&address, "/api/v1/server").await;
+        let trip = begin.elapsed();
+        let Ok(server) = &answer else { break };
+        if trips.iter().all(|other| trip < *other) {
+            let half_way = begin_wall + trip.as_secs_f64() / 2.0;
+            clock_ahead = server["time"].as_f64().map(|time| time - half_way);
+        }
+        trips.push(trip);
+    }
+    trips.sort_unstable();
+    Master { address, answer, round_trip: trips.get(trips.len() / 2).copied(), clock_ahead }
+}
+
+/// This machine's clock, in Unix time.
+fn now() -> f64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+fn milliseconds(seconds: f64) -> String {
+    format!("{:.1}", seconds * 1000.0)
+}
+
+fn render(masters: &[Master]) -> String {
+    let rows: Vec<Vec<String>> = masters.iter().map(cells).collect();
+    let headers = ["ID", "ROLE", "ADDRESS", "TERM", "TRIP MS", "FSYNC MS", "CLOCK MS", "VERSION"];
+    table::render(&headers, &rows)
+}
+
+fn cells(master: &Master) -> Vec<String> {
+    let Ok(server) = &master.answer else {
+        let mut cells = vec![String::new(), "silent".to_owned(), master.address.clone()];
+        cells.resize(8, String::new());
+        return cells;
+    };
+    let text = |key: &str| crate::cli::output::text(&server[key]);
+    // The sum makes zero of minus zero.
+    let clock = |ahead: f64| format!("{:+}", (ahead * 1000.0).round() + 0.0);
+    vec![
+        text("id"),
+        text("role"),
+        master.address.clone(),
+        text("term"),
+        master.round_trip.as_ref().map(Duration::as_secs_f64).map(milliseconds).unwrap_or_default(),
+        server["fsync_p99_seconds"].as_f64().map(milliseconds).unwrap_or_default(),
+        master.clock_ahead.map(clock).unwrap_or_default(),
+        text("version"),
+    ]
+}
+
+fn json(master: &Master) -> Value {
+    json!({
+        "address": master.address,
+        "round_trip_seconds": master.round_trip.map(|trip| trip.as_secs_f64()),
+        "clock_ahead_seconds": master.clock_ahead,
+        "server": master.answer.as_ref().ok(),
+        "error": master.answer.as_ref().err(),
+    })
+}
+
+/// What was found, and below it what to do.
+fn text(finding: &Finding) -> String {
+    let begin = match finding.weight {
+        Weight::Wrong => "wrong: ",
+        Weight::Note => "note:  ",
+    };
+    let (what, advice) = (escape::line(&finding.what), escape::line(&finding.advice));
+    format!("{}{}", wrapped(begin, &what), wrapped("       ", &advice))
+}
+
+/// Lines that fit a terminal; the further ones begin below the text of the first.
+fn wrapped(begin: &str, text: &str) -> String {
+    let mut lines = String::new();
+    let mut line = begin.to_owned();
+    for word in text.split(' ') {
+        let is_begun = line.len() > begin.len();
+        if is_begun && line.chars().count() + 1 + word.chars().count() > COLUMNS {
+            lines = format!("{lines}{line}\n");
+            line = format!("{:width$}{word}", "", width = begin.len());
+        } else {
+            line = format!("{line}{}{word}", if is_begun { " " } else { "" });
+        }
+    }
+    format!("{lines}{line}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_fit_a_terminal() {
+        let text = ["word"; 40].join(" ");
+        let lines = wrapped("wrong: ", &text);
+        assert!(lines.lines().all(|line| line.len() <= COLUMNS), "{lines}");
+        assert!(lines.lines().skip(1).all(|line| line.starts_with("       word")), "{lines}");
+        assert_eq!(lines.split_whitespace().count(), 41);
+        assert_eq!(wrapped("note:  ", "short"), "note:  short\n");
+    }
+
+    #[test]
+    fn the_table_fits_a_terminal() {
+        let server = json!({"id": 3, "role": "follower", "term": 1042, "version": "0.1.0",
+            "fsync_p99_seconds": 0.0123});
+        let answering = Master {
+            address: "192.168.100.101:5050".to_owned(),
+            answer: Ok(server),
+            round_trip: Some(Duration::from_micros(12_345)),
+            clock_ahead: Some(-0.0123),
+        };
+        let silent = Master {
+            address: "192.168.100.102:5050".to_owned(),
+            answer: Err("Connection refused".to_owned()),
+            round_trip: None,
+            clock_ahead: None,
+        };
+        let text = render(&[answering, silent]);
+        assert!(text.lines().all(|line| line.len() <= COLUMNS), "{text}");
+        let cells: Vec<&str> = text.lines().nth(1).unwrap().split_whitespace().collect();
+        let expected =
+            ["3", "follower", "192.168.100.101:5050", "1042", "12.3", "12.3", "-12", "0.1.0"];
+        assert_eq!(cells, expected);
+    }
+}

@@ -1,0 +1,136 @@
+//! An event as a line for people: its place, when, what happened, to what, and in which way.
+//! Next: `../framework.rs`.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::cli::output::text;
+use crate::cli::resource;
+
+/// The line, without its end.
+pub(super) fn of(event: &Value) -> String {
+    let kind = event["type"].as_str().unwrap_or("UNKNOWN");
+    let (object, details) = about(kind, &event[kind.to_lowercase()]);
+    let place = text(&event["place"]);
+    let time = event["time"]["nanoseconds"].as_u64().unwrap_or_default();
+    let time = clock(time / 1_000_000_000);
+    format!("{place:<10} {time} {kind:<20} {object}  {details}").trim_end().to_owned()
+}
+
+/// Time of the day in UTC, of a second of Unix time.
+pub(crate) fn clock(second: u64) -> String {
+    let second = second % 86_400;
+    format!("{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60)
+}
+
+/// What it happened to, and how that is now.
+fn about(kind: &str, body: &Value) -> (String, String) {
+    match kind {
+        "TASK_ADDED" => {
+            let task = &body["task"];
+            let agent = text(&task["agent_id"]["value"]);
+            let framework = text(&task["framework_id"]["value"]);
+            (text(&task["task_id"]["value"]), format!("of {framework} on {agent}"))
+        }
+        "TASK_UPDATED" => {
+            let status = &body["status"];
+            let details = format!("{} {}", text(&body["state"]), text(&status["message"]));
+            (text(&status["task_id"]["value"]), details)
+        }
+        "AGENT_ADDED" | "AGENT_UPDATED" => {
+            let agent = &body["agent"];
+            let standing = match (agent["active"].as_bool(), agent["deactivated"].as_bool()) {
+                (Some(true), _) => "active",
+                (_, Some(true)) => "deactivated",
+                _ => "away",
+            };
+            let hostname = text(&agent["agent_info"]["hostname"]);
+            (text(&agent["agent_info"]["id"]["value"]), format!("{standing} {hostname}"))
+        }
+        "AGENT_REMOVED" => (text(&body["agent_id"]["value"]), String::new()),
+        "FRAMEWORK_ADDED" | "FRAMEWORK_UPDATED" => {
+            let framework = &body["framework"];
+            let is_connected = framework["connected"] == true;
+            let standing = if is_connected { "connected" } else { "disconnected" };
+            let name = text(&framework["framework_info"]["name"]);
+            (text(&framework["framework_info"]["id"]["value"]), format!("{standing} {name}"))
+        }
+        "FRAMEWORK_REMOVED" => {
+            let info = &body["framework_info"];
+            (text(&info["id"]["value"]), text(&info["name"]))
+        }
+        "OPERATION_UPDATED" => {
+            let operation = &body["operation"];
+            let (info, status) = (&operation["info"], &operation["latest_status"]);
+            let agent = text(&operation["agent_id"]["value"]);
+            let state = text(&status["state"]);
+            let state = state.trim_start_matches("OPERATION_");
+            let details = format!("{} {state} on {agent}", text(&info["type"]));
+            (text(&status["operation_id"]["value"]), details)
+        }
+        "RESERVATION_UPDATED" | "VOLUME_UPDATED" => {
+            let parts = signed("-", &body["removed"]).chain(signed("+", &body["added"]));
+            (text(&body["agent_id"]["value"]), parts.collect::<Vec<_>>().join(" "))
+        }
+        "VOLUMES_SAFEGUARDED" => {
+            let volumes: String = signed(" ", &body["volumes"]).collect();
+            (text(&body["agent_id"]["value"]), text(&body["change"]) + &volumes)
+        }
+        "RESERVATION_EXPIRING" => {
+            let left = body["expires_in"]["nanoseconds"].as_u64().unwrap_or_default();
+            let (left, agent) = (Duration::from_nanos(left), text(&body["agent_id"]["value"]));
+            (text(&body["reservation_id"]), format!("in {left:?} on {agent}"))
+        }
+        "QUOTA_UPDATED" => {
+            let quota = if body["config"].is_object() { "set" } else { "removed" };
+            (text(&body["role"]), quota.to_owned())
+        }
+        _ => (String::new(), body.to_string()),
+    }
+}
+
+fn signed<'a>(sign: &'a str, resources: &'a Value) -> impl Iterator<Item = String> + 'a {
+    let resources = resources.as_array().into_iter().flatten();
+    resources.map(move |json| match resource::read(json) {
+        Ok(resource) => format!("{sign}{resource}"),
+        Err(_) => format!("{sign}{json}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn lines() {
+        let cpus = |role: Value| {
+            json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1.0},
+            "role": role})
+        };
+        let time = json!({"nanoseconds": 61_000_000_000_u64});
+        let status = json!({"task_id": {"value": "t"}});
+        let updated = json!({"state": "TASK_RUNNING", "status": status});
+        let removed = json!({"agent_id": {"value": "S0"}, "removed": [cpus(json!("*"))]});
+        for (event, expected) in [
+            (
+                json!({"type": "TASK_UPDATED", "place": "57-3", "time": time,
+                    "task_updated": updated}),
+                "57-3       00:01:01 TASK_UPDATED         t  TASK_RUNNING",
+            ),
+            (
+                json!({"type": "RESERVATION_UPDATED", "place": "8-2",
+                    "reservation_updated": removed}),
+                "8-2        00:00:00 RESERVATION_UPDATED  S0  -cpus:1",
+            ),
+            (
+                json!({"type": "NEW", "new": {"a": 1}}),
+                "           00:00:00 NEW                    {\"a\":1}",
+            ),
+        ] {
+            assert_eq!(of(&event), expected);
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! `holdfast explain reservation|volume|offer`: what each agent says to something that is wanted
+//! and does not come about, with the first check that fails and its numbers.
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::{agent, framework, reservation, volume};
+use crate::cli::client::Client;
+use crate::cli::client::error::detail;
+use crate::cli::listing::{Listing, View};
+use crate::cli::output::{Output, text};
+use crate::cli::resource;
+use crate::exit::Failure;
+
+/// The commands of this noun.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Say which agents could reserve something, and what is in the way on the others
+    #[command(after_help = "Example: holdfast explain reservation --role ads --resources cpus:8")]
+    Reservation(Reservation),
+    /// Say which agents could create a volume, and what is in the way on the others
+    #[command(after_help = "Example: holdfast explain volume --role ads --id v1 --size 512 \
+                            --path data")]
+    Volume(Volume),
+    /// Say which agents could be offered to a framework, and what is in the way on the others
+    #[command(after_help = "Example: holdfast explain offer 0001")]
+    Offer(Offer),
+}
+
+/// Flags of `explain reservation`.
+#[derive(Debug, Args)]
+pub(crate) struct Reservation {
+    #[command(flatten)]
+    wanted: reservation::Wanted,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// Flags of `explain volume`.
+#[derive(Debug, Args)]
+pub(crate) struct Volume {
+    #[command(flatten)]
+    wanted: volume::Wanted,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// Flags of `explain offer`.
+#[derive(Debug, Args)]
+pub(crate) struct Offer {
+    /// Id of the framework, the end of it, or its name
+    framework: String,
+    /// Only this one of its roles
+    #[arg(long)]
+    role: Option<String>,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// Which agents are asked, and how their answers are shown.
+#[derive(Debug, Args)]
+struct Place {
+    /// Only this agent: its id, the end of it, or its host name
+    #[arg(long)]
+    agent: Option<String>,
+    #[command(flatten)]
+    view: View,
+}
+
+/// Runs one.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    principal: Option<&str>,
+    command: Command,
+) -> Result<(), Failure> {
+    let (mut asked, place) = match command {
+        Command::Reservation(Reservation { wanted, place }) => {
+            let resources = resource::wire(&wanted.reserved(principal)?)?;
+            let reserve = json!({"type": "RESERVE", "reserve": {"resources": resources}});
+            (json!({"operations": [reserve]}), place)
+        }
+        Command::Volume(Volume { wanted, place }) => {
+            let agents = agent::on_record(client).await?;
+            // The disk may be reserved on any of them.
+            let held: Result<Vec<_>, _> = agents.iter().map(resource::reserved).collect();
+            let volume = volume::volume(&held?.concat(), principal, &wanted)?;
+            let volumes = resource::wire(&[volume])?;
+            let create = json!({"type": "CREATE", "create": {"volumes": volumes}});
+            (json!({"operations": [create]}), place)
+        }
+        Command::Offer(Offer { framework: name, role, place }) => {
+            let frameworks = framework::all(client).await?;
+            let id = &framework::find(&frameworks, &name)?["id"];
+            let mut asked = json!({"framework_id": {"value": id}});
+            if let Some(role) = role {
+                asked["role"] = json!(role);
+            }
+            (asked, place)
+        }
+    };
+    if let Some(name) = &place.agent {
+        let agents = agent::on_record(client).await?;
+        asked["agent_id"] = json!({"value": agent::id(agent::find(&agents, name)?)?});
+    }
+    let subject =
+        if asked["framework_id"].is_null() { Subject::Operations } else { Subject::Offers };
+    let call = json!({"type": "EXPLAIN", "explain": asked});
+    let look = async |client: &mut Client| {
+        let answer = client.ask(&call).await?;
+        Ok(list(&answer["explain"]["findings"], subject))
+    };
+    place.view.show(client, output, look).await
+}
+
+/// What is explained.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Subject {
+    Operations,
+    /// To a framework, in each of its roles.
+    Offers,
+}
+
+/// Columns that come from the keys of a finding as they are. Only offers have the first.
+static COLUMNS: [(&str, &str); 9] = [
+    ("ROLE", "role"),
+    ("STATE", "agent_state"),
+    ("WANTED", "wanted"),
+    ("AVAILABLE", "available"),
+    ("BLOCKED BY", "blocked_by"),
+    ("RESERVED", "reserved"),
+    ("HOST", "hostname"),
+    ("WHY", "message"),
+    ("NEXT", "hint"),
+];
+
+fn list(findings: &Value, subject: Subject) -> Listing {
+    let columns = match subject {
+        Subject::Operations => &COLUMNS[1..],
+        Subject::Offers => &COLUMNS[..],
+    };
+    let rows = findings.as_array().into_iter().flatten().map(|finding| {
+        let agent = match &finding["agent_id"]["value"] {
+            Value::Null => "all".to_owned(),
+            id => text(id),
+        };
+        let check = finding["check"].as_str().unwrap_or("none");
+        let others = columns.iter().map(|(_, key)| detail(&finding[*key]).unwrap_or_default());
+        [agent, check.to_owned()].into_iter().chain(others).collect::<Vec<String>>()
+    });
+    let headers = ["AGENT", "FAILS"].into_iter().chain(columns.iter().map(|(header, _)| *header));
+    let json = if findings.is_null() { json!([]) } else { findings.clone() };
+    let narrow = columns.len() - 1;
+    Listing { headers: headers.collect(), narrow, rows: rows.collect(), json }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn findings_as_rows() {
+        let findings = json!([
+            {"role": "ads", "check": "FRAMEWORK", "message": "m", "hint": "h"},
+            {"agent_id": {"value": "c-S0"}, "hostname": "h0", "available": ["cpus:1", "mem:2"]},
+        ]);
+        let listing = list(&findings, Subject::Offers);
+        assert_eq!(listing.headers.len(), listing.rows[0].len());
+        assert_eq!(listing.rows[0][..3], ["all", "FRAMEWORK", "ads"]);
+        assert_eq!(listing.rows[1][..2], ["c-S0", "none"]);
+        assert_eq!(listing.rows[1][5], "cpus:1, mem:2");
+        let listing = list(&findings, Subject::Operations);
+        assert_eq!(listing.headers.len(), listing.rows[0].len());
+        assert_eq!(listing.rows[1][4], "cpus:1, mem:2");
+        assert_eq!(list(&Value::Null, Subject::Offers).json, json!([]));
+    }
+}

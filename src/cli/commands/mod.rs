@@ -1,0 +1,28 @@
+//! Commands.
+
+pub(super) mod agent;
+pub(super) mod apply;
+pub(super) mod audit;
+pub(super) mod auth;
+pub(super) mod completion;
+pub(super) mod context;
+pub(super) mod debug;
+pub(super) mod doctor;
+pub(super) mod events;
+pub(super) mod explain;
+pub(super) mod framework;
+pub(super) mod maintenance;
+pub(super) mod manual;
+pub(super) mod operation;
+pub(super) mod purge;
+pub(super) mod quota;
+pub(super) mod recover;
+pub(super) mod reservation;
+pub(super) mod role;
+pub(super) mod server;
+pub(super) mod snapshot;
+pub(super) mod status;
+pub(super) mod task;
+pub(super) mod top;
+pub(super) mod volume;
+pub(super) mod weight;

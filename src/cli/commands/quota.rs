@@ -1,0 +1,188 @@
+//! `holdfast quota list|set|remove`.
+
+use clap::{Args, Subcommand};
+use resources::resource::quantity::{InvalidQuantities, Limits, Quantities};
+use resources::resource::value::Scalar;
+use resources::types::role::Role;
+use serde_json::{Map, Value, json};
+
+use crate::cli::client::Client;
+use crate::cli::listing::{Listing, View};
+use crate::cli::mutation::{Mutation, confirm};
+use crate::cli::output::{Output, escape, text};
+use crate::cli::resource;
+use crate::exit::Failure;
+
+/// The commands of this noun.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List the quotas, with what each role consumes
+    #[command(after_help = "Example: holdfast quota list")]
+    List(View),
+    /// Give a role a quota, in place of the one that it has
+    #[command(after_help = "Example: holdfast quota set ads --guarantee 'cpus:4;mem:1024' \
+                            --limit cpus:8")]
+    Set(Set),
+    /// Take away the quota of a role
+    #[command(after_help = "Example: holdfast quota remove ads")]
+    Remove(Remove),
+}
+
+/// Flags of `quota set`.
+#[derive(Debug, Args)]
+pub(crate) struct Set {
+    /// The role; it lies below no other
+    #[arg(value_parser = resource::role)]
+    role: Role,
+    /// What is kept for it, such as cpus:4;mem:1024
+    #[arg(long, value_name = "LIST", default_value = "", value_parser = Quantities::parse)]
+    guarantee: Quantities,
+    /// What it never exceeds; what is not named is unlimited
+    #[arg(long, value_name = "LIST", default_value = "", value_parser = limits)]
+    limit: Limits,
+    /// Do it even if the role consumes more already, or there is not enough for all guarantees
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    mutation: Mutation,
+}
+
+/// Flags of `quota remove`.
+#[derive(Debug, Args)]
+pub(crate) struct Remove {
+    /// The role
+    #[arg(value_parser = resource::role)]
+    role: Role,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    mutation: Mutation,
+}
+
+fn limits(text: &str) -> Result<Limits, InvalidQuantities> {
+    Limits::parse(text)
+}
+
+/// Runs one.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    command: Command,
+) -> Result<(), Failure> {
+    match command {
+        Command::List(view) => {
+            let look = async |client: &mut Client| {
+                let quotas = client.get("/quota").await?;
+                let roles = client.get("/roles").await?;
+                Ok(list(&quotas, &roles))
+            };
+            view.show(client, output, look).await
+        }
+        Command::Set(set) => {
+            let call = update(&set)?;
+            set.mutation.send(client, output, "/api/v1", &call, None).await
+        }
+        Command::Remove(remove) => {
+            if !(remove.yes || remove.mutation.is_dry_run()) {
+                confirm(&format!("Take away the quota of role {}?", remove.role))?;
+            }
+            let call = json!({"type": "REMOVE_QUOTA",
+                "remove_quota": {"role": remove.role.as_str()}});
+            remove.mutation.send(client, output, "/api/v1", &call, None).await
+        }
+    }
+}
+
+fn update(set: &Set) -> Result<Value, Failure> {
+    if set.guarantee.is_empty() && set.limit.0.is_empty() {
+        let text = "nothing is guaranteed or limited; see: holdfast quota remove";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+    let limits = set.limit.0.iter().map(|(name, amount)| (name.as_str(), *amount));
+    let config = json!({
+        "role": set.role.as_str(),
+        "guarantees": scalars(set.guarantee.iter()),
+        "limits": scalars(limits),
+    });
+    Ok(json!({"type": "UPDATE_QUOTA",
+        "update_quota": {"force": set.force, "quota_configs": [config]}}))
+}
+
+fn scalars<'a>(amounts: impl Iterator<Item = (&'a str, Scalar)>) -> Value {
+    let entry =
+        |(name, amount): (&str, Scalar)| (name.to_owned(), json!({"value": amount.to_f64()}));
+    Value::Object(amounts.map(entry).collect())
+}
+
+/// Warns of each limit that the top-level roles of these roles now exceed: an operator's RESERVE
+/// is accepted above a limit, as in Mesos. A caller who may not read quotas gets no warning.
+pub(super) async fn warn_above_limits(client: &mut Client, roles: &[&str]) {
+    if roles.is_empty() {
+        return;
+    }
+    let is_meant = |name: &Value| roles.iter().any(|role| role.split('/').next() == name.as_str());
+    // `/roles` sums over all agents, so it is read only where there is a quota.
+    let Ok(quotas) = client.get("/quota").await else { return };
+    if !quotas["configs"].as_array().into_iter().flatten().any(|it| is_meant(&it["role"])) {
+        return;
+    }
+    let Ok(all) = client.get("/roles").await else { return };
+    for role in all["roles"].as_array().into_iter().flatten().filter(|it| is_meant(&it["name"])) {
+        for (name, limit) in role["quota"]["limit"].as_object().into_iter().flatten() {
+            let amounts = role["quota"]["consumed"][name].as_f64().zip(limit.as_f64());
+            if let Some((consumed, limit)) = amounts.filter(|(consumed, limit)| consumed > limit) {
+                let (role, name) = (escape::line(text(&role["name"])), escape::line(name));
+                eprintln!(
+                    "warning: role {role} now consumes {name}:{consumed}, above its limit of \
+                     {name}:{limit}; reserve less, or raise the limit with `holdfast quota set`"
+                );
+            }
+        }
+    }
+}
+
+const HEADERS: [&str; 4] = ["ROLE", "GUARANTEE", "LIMIT", "CONSUMED"];
+
+fn list(quotas: &Value, roles: &Value) -> Listing {
+    let configs = quotas["configs"].as_array().map_or(&[][..], Vec::as_slice);
+    let consumed = |role: &Value| {
+        let mut roles = roles["roles"].as_array().into_iter().flatten();
+        let entry = roles.find(|entry| entry["name"] == *role);
+        entry.map(|entry| resource::summary(&entry["quota"]["consumed"])).unwrap_or_default()
+    };
+    let cells = |config: &Value| {
+        vec![
+            text(&config["role"]),
+            amounts(&config["guarantees"]),
+            amounts(&config["limits"]),
+            consumed(&config["role"]),
+        ]
+    };
+    let rows = configs.iter().map(cells).collect();
+    Listing { headers: HEADERS.to_vec(), narrow: 4, rows, json: json!(configs) }
+}
+
+/// `cpus:1; mem:0`; a limit of nothing is one.
+fn amounts(scalars: &Value) -> String {
+    let entries: Map<String, Value> = scalars.as_object().cloned().unwrap_or_default();
+    let texts = entries.iter().map(|(name, scalar)| {
+        format!("{name}:{}", scalar["value"].to_string().trim_end_matches(".0"))
+    });
+    texts.collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row() {
+        let quotas = json!({"configs": [{"role": "ads", "guarantees": {"cpus": {"value": 1.5}},
+            "limits": {"cpus": {"value": 2.0}, "mem": {"value": 0.0}}}]});
+        let roles = json!({"roles": [{"name": "web"},
+            {"name": "ads", "quota": {"consumed": {"cpus": 1.0}}}]});
+        let expected = ["ads", "cpus:1.5", "cpus:2; mem:0", "cpus:1"];
+        assert_eq!(list(&quotas, &roles).rows, [expected.map(str::to_owned)]);
+    }
+}

@@ -1,0 +1,134 @@
+//! `holdfast recover`: the work directory of one survivor becomes the whole cluster. Asks no
+//! master: there is none to ask.
+
+use std::collections::BTreeSet;
+use std::net::{TcpStream, ToSocketAddrs};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use master::offline::recovery::{Report, Survivor};
+use resources::types::id::LogIndex;
+use serde_json::json;
+
+use crate::cli::mutation::confirm;
+use crate::cli::output::{Output, escape, print, print_data};
+use crate::exit::{self, Failure};
+
+/// How long a member that should be gone may take to accept a connection.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// Flags of `recover`.
+#[derive(Debug, Args)]
+pub(crate) struct Recover {
+    /// The directory of the master that is left; of several, the one with the last entry
+    #[arg(long, value_name = "DIR")]
+    work_dir: PathBuf,
+    /// Leave out the commands of this entry, which cannot be applied; the last resort
+    #[arg(long, value_name = "INDEX")]
+    skip_entry: Vec<u64>,
+    /// Give up what stands behind damage in the log's journal; `debug log` shows what is kept
+    #[arg(long, requires = "yes", conflicts_with = "dry_run")]
+    cut_journal: bool,
+    /// Go on although somebody answers at the address of another member
+    #[arg(long)]
+    ignore_members: bool,
+    /// Say what would be kept and lost, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Runs it.
+pub(crate) async fn run(output: Output, recover: Recover) -> Result<(), Failure> {
+    let skip: BTreeSet<LogIndex> = recover.skip_entry.iter().copied().map(LogIndex).collect();
+    let survivor = match recover.cut_journal {
+        true => Survivor::cut(&recover.work_dir, &skip).await,
+        false => Survivor::open(&recover.work_dir, &skip).await,
+    };
+    let survivor = survivor.map_err(refused)?;
+    let report = survivor.report().clone();
+    if !output.is_data() {
+        print(&text(&report))?;
+    }
+    if let Err(failure) = may_go_on(&recover, &report) {
+        survivor.leave().await.map_err(refused)?;
+        return Err(failure);
+    }
+    if recover.dry_run {
+        survivor.leave().await.map_err(refused)?;
+    } else {
+        survivor.recover(&recover.work_dir).await.map_err(refused)?;
+    }
+    match (output.is_data(), recover.dry_run) {
+        (true, is_dry) => print_data(output, &json!({"recovered": !is_dry, "report": report})),
+        (false, true) => print("nothing was changed\n"),
+        (false, false) => print(&next(&report, &recover)),
+    }
+}
+
+fn refused(error: impl std::error::Error) -> Failure {
+    Failure::Refused(exit::chain(error))
+}
+
+fn may_go_on(recover: &Recover, report: &Report) -> Result<(), Failure> {
+    if recover.dry_run {
+        return Ok(());
+    }
+    if !recover.ignore_members
+        && let Some(left) = report.left_behind.iter().find(|left| answers(&left.peer))
+    {
+        return Err(Failure::Refused(format!(
+            "master {} answers at {}: stop it, or wipe it and let it join, before the cluster \
+             begins anew without it (or --ignore-members, if it is somebody else)",
+            left.id, left.peer
+        )));
+    }
+    if recover.yes {
+        return Ok(());
+    }
+    confirm(&format!("Make master {} the only member of its cluster?", report.id))
+}
+
+fn answers(address: &str) -> bool {
+    let addresses = address.to_socket_addrs().into_iter().flatten();
+    addresses.into_iter().any(|at| TcpStream::connect_timeout(&at, PATIENCE).is_ok())
+}
+
+fn text(report: &Report) -> String {
+    let cluster = report.cluster_id.as_ref().map(ToString::to_string).unwrap_or_default();
+    let mut text = format!(
+        "master {} of cluster {cluster}: log to entry {} of term {}, known to be committed to {}\n\
+         {} agents\n",
+        report.id,
+        report.last,
+        report.term,
+        report.committed,
+        report.agents.len(),
+    );
+    for left in &report.left_behind {
+        text = format!("{text}left behind: master {} at {}\n", left.id, escape::line(&left.peer));
+    }
+    for skipped in &report.skipped {
+        text = format!(
+            "{text}left out: entry {}: {}\n",
+            skipped.index,
+            escape::line(&skipped.commands)
+        );
+    }
+    for lost in &report.may_be_lost {
+        text = format!("{text}may be lost: {}\n", escape::line(lost));
+    }
+    text
+}
+
+fn next(report: &Report, recover: &Recover) -> String {
+    let dir = recover.work_dir.display();
+    format!(
+        "recovered; the report stands in {dir}/recovery.json\n\
+         start master {id} as before, without --peers, then add others: master --join\n",
+        id = report.id
+    )
+}

@@ -1,0 +1,283 @@
+//! `holdfast reservation list|create|renew|delete`.
+
+use std::collections::BTreeSet;
+
+use clap::{Args, Subcommand};
+use resources::resource::lease::{TTL_LABEL, TTL_MIN};
+use resources::resource::{Label, Reservation, ReservationKind, Resource};
+use resources::types::id::Principal;
+use resources::types::role::Role;
+use serde_json::Value;
+
+use super::{agent, quota};
+use crate::cli::client::Client;
+use crate::cli::listing::{Listing, View};
+use crate::cli::mutation::{IfVersion, Mutation};
+use crate::cli::output::{Output, text};
+use crate::cli::resource::Held;
+use crate::cli::selection::{Fields, Labels};
+use crate::cli::{mutation, resolve, resource};
+use crate::exit::Failure;
+
+const PATH: &str = "/api/v1/reservations";
+
+/// The commands of this noun.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List what is reserved on which agent for whom
+    #[command(after_help = "Example: holdfast reservation list --field role=ads --label env=prod")]
+    List {
+        #[command(flatten)]
+        fields: Fields,
+        #[command(flatten)]
+        labels: Labels,
+        #[command(flatten)]
+        view: View,
+    },
+    /// Reserve unreserved resources of an agent for a role
+    #[command(after_help = "Example: holdfast reservation create --agent S0 --role ads \
+                            --resources 'cpus:1;disk:1024'")]
+    Create(Create),
+    /// Begin the time to live of a reservation anew
+    #[command(after_help = "Example: holdfast reservation renew rsv-3fa4")]
+    Renew {
+        /// Id of the reservation, or its first letters (see: reservation list)
+        id: String,
+        #[command(flatten)]
+        version: IfVersion,
+        #[command(flatten)]
+        mutation: Mutation,
+    },
+    /// Give reserved resources back
+    #[command(after_help = "Example: holdfast reservation delete --agent S0 --role ads \
+                            --resources cpus:1")]
+    Delete(Delete),
+}
+
+/// Flags of `reservation create`.
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// Agent: its id, the end of it, or its host name
+    #[arg(long)]
+    agent: String,
+    #[command(flatten)]
+    wanted: Wanted,
+    #[command(flatten)]
+    version: IfVersion,
+    #[command(flatten)]
+    mutation: Mutation,
+}
+
+/// What is to be reserved for whom.
+#[derive(Debug, Args)]
+pub(crate) struct Wanted {
+    /// For which role
+    #[arg(long, value_parser = resource::role)]
+    role: Role,
+    /// What, as in `cpus:1;mem:128`
+    #[arg(long, value_name = "TEXT")]
+    resources: String,
+    /// A label of the reservation; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = resource::label)]
+    label: Vec<Label>,
+    /// Give it back after this time, unless it is renewed or holds a volume [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = ttl)]
+    ttl: Option<Label>,
+}
+
+/// A time to live as the label that asks for it.
+fn ttl(text: &str) -> Result<Label, String> {
+    if mutation::duration(text)? < TTL_MIN {
+        return Err(format!("expected {TTL_MIN:?} or more"));
+    }
+    Ok(Label { key: TTL_LABEL.into(), value: Some(text.into()) })
+}
+
+impl Wanted {
+    /// The resources as they are once the caller has reserved them.
+    pub(crate) fn reserved(&self, principal: Option<&str>) -> Result<Vec<Resource>, Failure> {
+        let reservation = Reservation {
+            kind: ReservationKind::Dynamic,
+            role: self.role.clone(),
+            principal: principal.map(Principal::new),
+            labels: resource::labels(&[&self.label, self.ttl.as_slice()].concat()),
+        };
+        let wanted = resource::parse("--resources", &self.resources)?.into_iter();
+        Ok(wanted.map(|wanted| wanted.push_reservation(reservation.clone())).collect())
+    }
+}
+
+/// Flags of `reservation delete`.
+#[derive(Debug, Args)]
+pub(crate) struct Delete {
+    /// Id of the reservation, or its first letters (see: reservation list); or say which by the
+    /// flags below
+    #[arg(conflicts_with_all = ["agent", "role", "label"])]
+    #[arg(required_unless_present_all = ["agent", "role"])]
+    id: Option<String>,
+    /// Agent: its id, the end of it, or its host name
+    #[arg(long, requires = "role")]
+    agent: Option<String>,
+    /// Role of the reservation
+    #[arg(long, value_parser = resource::role, requires = "agent")]
+    role: Option<Role>,
+    /// What, as in `cpus:1;mem:128` [default: all of it that is no volume]
+    #[arg(long, value_name = "TEXT")]
+    resources: Option<String>,
+    /// A label of the reservation, where several differ by labels; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = resource::label)]
+    label: Vec<Label>,
+    #[command(flatten)]
+    version: IfVersion,
+    #[command(flatten)]
+    mutation: Mutation,
+}
+
+/// Runs one.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    principal: Option<&str>,
+    command: Command,
+) -> Result<(), Failure> {
+    match command {
+        Command::List { fields, labels, view } => {
+            let path = fields.path_with(client, PATH, &labels).await?;
+            let look = async |client: &mut Client| list(client.list(&path).await?);
+            view.show(client, output, look).await
+        }
+        Command::Create(create) => {
+            let agents = agent::all(client).await?;
+            let agent = agent::id(agent::find(&agents, &create.agent)?)?;
+            let wanted = create.wanted.reserved(principal)?;
+            let body = resource::body(agent, "resources", &resource::wire(&wanted)?);
+            let (version, kind) = (&create.version, "RESERVE_RESOURCES");
+            create.mutation.execute(client, output, version, kind, body).await?;
+            if !create.mutation.is_dry_run() {
+                quota::warn_above_limits(client, &[create.wanted.role.as_str()]).await;
+            }
+            Ok(())
+        }
+        Command::Renew { id, version, mutation } => {
+            let (agent, held) = by_id(client, &id).await?;
+            let any: Vec<Value> = held.into_iter().take(1).map(|held| held.json).collect();
+            let body = resource::body(&agent, "resources", &any);
+            mutation.execute(client, output, &version, "RENEW_RESERVATIONS", body).await
+        }
+        Command::Delete(delete) => {
+            let (agent, held) = of_reservation(client, &delete).await?;
+            let body = resource::body(&agent, "resources", &unwanted(&held, principal, &delete)?);
+            let (version, kind) = (&delete.version, "UNRESERVE_RESOURCES");
+            delete.mutation.execute(client, output, version, kind, body).await
+        }
+    }
+}
+
+/// The agent that `reservation delete` means, and what it holds: only that of the reservation
+/// when it is named by its id.
+async fn of_reservation(
+    client: &mut Client,
+    delete: &Delete,
+) -> Result<(String, Vec<Held>), Failure> {
+    let Some(id) = &delete.id else {
+        let agents = agent::all(client).await?;
+        let agent = agent::find(&agents, delete.agent.as_deref().unwrap_or_default())?;
+        return Ok((agent::id(agent)?.to_owned(), resource::reserved(agent)?));
+    };
+    by_id(client, id).await
+}
+
+/// The agent of a reservation, and what the reservation holds.
+async fn by_id(client: &mut Client, id: &str) -> Result<(String, Vec<Held>), Failure> {
+    let all = client.list(PATH).await?;
+    let fits = |long: &str, _: &Value| resolve::is_reservation(long, id);
+    let entry = resolve::one("reservation", &all, "reservation_id", id, fits)?;
+    let agent = entry["agent_id"].as_str().unwrap_or_default().to_owned();
+    let resources = entry["resources"].as_array().into_iter().flatten();
+    Ok((agent, resources.map(resource::held).collect::<Result<_, _>>()?))
+}
+
+/// The resources to give back: where no id says which reservation, role, principal and labels must
+/// point at one stack of the agent.
+fn unwanted(
+    held: &[Held],
+    principal: Option<&str>,
+    delete: &Delete,
+) -> Result<Vec<Value>, Failure> {
+    let (labels, is_named) = (resource::labels(&delete.label), delete.id.is_some());
+    let fitting: Vec<&Held> = held
+        .iter()
+        .filter(|held| held.volume_id.is_none())
+        .filter(|held| delete.role.as_ref().is_none_or(|role| held.role == role.as_str()))
+        .filter(|held| held.resource.is_dynamically_reserved())
+        .filter(|held| is_named || principal.is_none_or(|name| held.principal() == name))
+        .filter(|held| labels.is_empty() || held.top().is_some_and(|top| top.labels == labels))
+        .collect();
+    let stacks: BTreeSet<&[Reservation]> =
+        fitting.iter().map(|held| &*held.resource.reservations).collect();
+    let mut stacks = stacks.into_iter();
+    let (Some(stack), None) = (stacks.next(), stacks.next()) else {
+        return Err(match fitting.is_empty() {
+            true => Failure::Refused(
+                "nothing is dynamically reserved there that is no volume".to_owned(),
+            ),
+            false => Failure::Usage(
+                "several reservations of that role differ by principal or labels; say which by \
+                 its id (see: holdfast reservation list)"
+                    .to_owned(),
+            ),
+        });
+    };
+    let Some(text) = &delete.resources else {
+        return Ok(fitting.iter().map(|held| held.json.clone()).collect());
+    };
+    let mut unwanted = resource::parse("--resources", text)?;
+    for resource in &mut unwanted {
+        resource.reservations = stack.to_vec().into();
+    }
+    resource::wire(&unwanted)
+}
+
+const HEADERS: [&str; 12] = [
+    "ID",
+    "AGENT",
+    "ROLE",
+    "TYPE",
+    "PRINCIPAL",
+    "RESOURCES",
+    "LABELS",
+    "VOLUMES",
+    "REFINES",
+    "CONFIRMED",
+    "FRAMEWORK",
+    "EXPIRES IN",
+];
+
+fn list(all: Vec<Value>) -> Result<Listing, Failure> {
+    let mut rows = Vec::new();
+    for entry in &all {
+        let volumes = entry["volumes"].as_array().into_iter().flatten().map(text);
+        rows.push(vec![
+            text(&entry["reservation_id"]),
+            text(&entry["agent_id"]),
+            text(&entry["role"]),
+            text(&entry["type"]),
+            text(&entry["principal"]),
+            resource::summary(&entry["quantities"]),
+            resource::listed_labels(&entry["labels"]),
+            volumes.collect::<Vec<_>>().join(" "),
+            below(&entry["resources"][0])?,
+            if entry["confirmed"] == true { "yes" } else { "no" }.to_owned(),
+            text(&entry["framework_id"]),
+            entry["expires_in"].as_f64().map(|left| format!("{left:.0}s")).unwrap_or_default(),
+        ]);
+    }
+    Ok(Listing { headers: HEADERS.to_vec(), narrow: 6, rows, json: Value::Array(all) })
+}
+
+/// The roles that the reservation of this resource refines.
+fn below(resource: &Value) -> Result<String, Failure> {
+    let stack = resource::read(resource)?.reservations;
+    let below = stack.iter().rev().skip(1).map(|below| below.role.to_string());
+    Ok(below.collect::<Vec<_>>().join(" < "))
+}

@@ -1,0 +1,272 @@
+//! `holdfast snapshot save|inspect|verify|restore`: backups. Only `save` asks the masters, and
+//! `inspect --agents` the agents; the others work where nobody runs.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use master::offline::backup::{AgentSummary, Backup, Summary};
+use resources::types::id::MasterId;
+use serde_json::{Value, json};
+
+use crate::cli::client::Client;
+use crate::cli::output::{Output, print, print_data, table};
+use crate::exit::{self, Failure};
+use crate::progress::Progress;
+
+/// The commands of this noun.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Write everything the masters have agreed on to a file, and verify the file
+    #[command(after_help = "Example: holdfast snapshot save monday.snap")]
+    Save {
+        /// Where to; an existing file is replaced
+        file: PathBuf,
+    },
+    /// Show what a file holds
+    #[command(after_help = "Example: holdfast snapshot inspect monday.snap --agents")]
+    Inspect {
+        /// The file
+        file: PathBuf,
+        /// Ask the agents, too, and show which have done more than the file knows
+        #[arg(long)]
+        agents: bool,
+    },
+    /// Check every byte of a file
+    #[command(after_help = "Example: holdfast snapshot verify monday.snap")]
+    Verify {
+        /// The file
+        file: PathBuf,
+    },
+    /// Make the work directory of one master out of a file; once for each, with the same --peers
+    #[command(after_help = "Example: holdfast snapshot restore monday.snap --id 1 --work-dir m1 \
+                            --peers 1=10.0.0.1:6050")]
+    Restore(Restore),
+}
+
+/// Flags of `snapshot restore`.
+#[derive(Debug, Args)]
+pub(crate) struct Restore {
+    /// The file
+    file: PathBuf,
+    /// The master's number
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    id: u64,
+    /// Numbers and peer addresses of all masters of the restored cluster
+    #[arg(long, value_name = "1=HOST:PORT,…", value_delimiter = ',', required = true)]
+    #[arg(value_parser = peer)]
+    peers: Vec<(MasterId, String)>,
+    /// An empty or missing directory
+    #[arg(long, value_name = "DIR")]
+    work_dir: PathBuf,
+}
+
+fn peer(text: &str) -> Result<(MasterId, String), String> {
+    let parsed = text.split_once('=').and_then(|(id, address)| {
+        let id = id.parse::<u64>().ok().filter(|id| *id > 0)?;
+        let address: master::config::Address = address.parse().ok()?;
+        (!address.is_wildcard()).then(|| (MasterId(id), address.to_string()))
+    });
+    parsed.ok_or_else(|| "expected id=host:port".to_owned())
+}
+
+/// Runs one.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    command: Command,
+) -> Result<(), Failure> {
+    match command {
+        Command::Save { file } => {
+            let progress = Progress::begin("the leader makes a snapshot");
+            let bytes = client.download("/api/v1/snapshot", &progress).await?;
+            progress.say(|| format!("{} is written and verified", file.display()));
+            let summary = save(&file, &bytes)?;
+            done(output, "saved to", &file, &summary)
+        }
+        Command::Inspect { file, agents } => {
+            let summary = read(&file)?.summary();
+            let found = match agents {
+                true => Some(compare(client, &summary.agents).await),
+                false => None,
+            };
+            inspect(output, &summary, found.as_deref())
+        }
+        Command::Verify { file } => {
+            let summary = read(&file)?.summary();
+            done(output, "is whole:", &file, &summary)
+        }
+        Command::Restore(restore) => {
+            let peers = distinct(restore.peers)?;
+            let progress = Progress::begin(format!("{} is verified", restore.file.display()));
+            let backup = read(&restore.file)?;
+            let summary = backup.summary();
+            progress.say(|| format!("{} is made", restore.work_dir.display()));
+            let restored = backup.restore(MasterId(restore.id), peers, restore.work_dir.clone());
+            restored.await.map_err(refused)?;
+            done(output, "restored to", &restore.work_dir, &summary)
+        }
+    }
+}
+
+fn read(file: &Path) -> Result<Backup, Failure> {
+    Backup::read(file).map_err(refused)
+}
+
+fn refused(error: impl std::error::Error) -> Failure {
+    Failure::Refused(exit::chain(error))
+}
+
+/// The members, of which no two may have one number or one address.
+fn distinct(given: Vec<(MasterId, String)>) -> Result<BTreeMap<MasterId, String>, Failure> {
+    let mut peers = BTreeMap::new();
+    for (id, address) in given {
+        if peers.iter().any(|(other, at)| *other == id || *at == address) {
+            let text =
+                format!("--peers '{id}={address}': its id or its address stands there twice");
+            return Err(Failure::Usage(text));
+        }
+        peers.insert(id, address);
+    }
+    Ok(peers)
+}
+
+/// Writes the file under another name, verifies it there, and gives it its own.
+fn save(file: &Path, bytes: &[u8]) -> Result<Summary, Failure> {
+    let failed = |error: std::io::Error| Failure::Refused(format!("{}: {error}", file.display()));
+    let mut unfinished = file.as_os_str().to_owned();
+    unfinished.push(".part");
+    let unfinished = PathBuf::from(unfinished);
+    // It holds what the lists let few see.
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    let mut part = options.open(&unfinished).map_err(failed)?;
+    // One that was left over keeps its mode.
+    part.set_permissions(fs::Permissions::from_mode(0o600)).map_err(failed)?;
+    part.write_all(bytes).and_then(|()| part.sync_all()).map_err(failed)?;
+    let summary = read(&unfinished)?.summary();
+    fs::rename(&unfinished, file).map_err(failed)?;
+    let folder = file.parent().filter(|folder| *folder != Path::new(""));
+    let folder = File::open(folder.unwrap_or(Path::new("."))).map_err(failed)?;
+    folder.sync_all().map_err(failed)?;
+    Ok(summary)
+}
+
+fn done(output: Output, what: &str, at: &Path, summary: &Summary) -> Result<(), Failure> {
+    if output.is_data() {
+        return print_data(output, &json!(summary));
+    }
+    let (index, agents) = (summary.index, summary.agents.len());
+    let volumes: usize = summary.agents.iter().map(|agent| agent.volumes).sum();
+    print(&format!(
+        "snapshot {what} {}: entry {index}, {agents} agents, {volumes} volumes, {} frameworks\n",
+        at.display(),
+        summary.frameworks
+    ))
+}
+
+/// What one agent says, beside what the file knows of it.
+struct Compared {
+    agent: AgentSummary,
+    /// The last order that it has carried out, or why it does not say.
+    applied: Result<u64, String>,
+}
+
+impl Compared {
+    /// What a restore would find.
+    fn verdict(&self) -> String {
+        let known = self.agent.last_seq.0;
+        match &self.applied {
+            Ok(applied) if *applied > known => format!("{} orders newer", applied - known),
+            Ok(applied) if *applied < known => format!("{} orders behind", known - applied),
+            Ok(_) => "the same".to_owned(),
+            Err(reason) => reason.clone(),
+        }
+    }
+}
+
+async fn compare(client: &Client, agents: &[AgentSummary]) -> Vec<Compared> {
+    let mut compared = Vec::new();
+    for agent in agents {
+        let state = client.get_at(&agent.address, "/state").await;
+        let applied = state.and_then(|state| {
+            let is_it = state["id"] == agent.id.as_str();
+            let applied = state["applied_seq"].as_u64().filter(|_| is_it);
+            applied.ok_or_else(|| "another agent answers there".to_owned())
+        });
+        compared.push(Compared { agent: agent.clone(), applied });
+    }
+    compared
+}
+
+fn inspect(output: Output, summary: &Summary, found: Option<&[Compared]>) -> Result<(), Failure> {
+    if output.is_data() {
+        let mut shown = json!(summary);
+        if let Some(found) = found {
+            shown["compared"] = found.iter().map(comparison).collect();
+        }
+        return print_data(output, &shown);
+    }
+    let id = summary.cluster_id.as_ref().map(ToString::to_string).unwrap_or_default();
+    let masters = summary.masters.iter().map(|(id, at)| format!("{id}={at}"));
+    let facts = [
+        ["cluster", &id],
+        ["incarnation", &summary.incarnation.to_string()],
+        ["entry", &format!("{} of term {}", summary.index, summary.term)],
+        ["bytes", &summary.bytes.to_string()],
+        ["masters", &masters.collect::<Vec<_>>().join(",")],
+        ["frameworks", &summary.frameworks.to_string()],
+        ["tasks", &summary.tasks.to_string()],
+        ["pending", &summary.pending.to_string()],
+    ];
+    let facts: Vec<[String; 2]> = facts.map(|fact| fact.map(str::to_owned)).into();
+    print(&table::render(&["FIELD", "VALUE"], &facts))?;
+    let mut headers = vec!["AGENT", "ADDRESS", "LAST", "RESERVED", "VOLUMES"];
+    let mut rows: Vec<Vec<String>> = summary.agents.iter().map(cells).collect();
+    if let Some(found) = found {
+        headers.push("THE AGENT ITSELF");
+        for (row, found) in rows.iter_mut().zip(found) {
+            row.push(found.verdict());
+        }
+    }
+    print(&format!("\n{}", table::render(&headers, &rows)))
+}
+
+fn cells(agent: &AgentSummary) -> Vec<String> {
+    vec![
+        agent.id.to_string(),
+        agent.address.clone(),
+        agent.last_seq.to_string(),
+        agent.reserved.to_string(),
+        agent.volumes.to_string(),
+    ]
+}
+
+fn comparison(compared: &Compared) -> Value {
+    let applied = compared.applied.as_ref();
+    json!({
+        "agent_id": compared.agent.id.as_str(),
+        "last_seq": compared.agent.last_seq.0,
+        "applied_seq": applied.ok(),
+        "found": compared.verdict(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peers_of_a_restore() {
+        let beside =
+            |id, at: &str| distinct(vec![(MasterId(1), "a:1".into()), (MasterId(id), at.into())]);
+        assert!(beside(2, "b:1").is_ok() && beside(1, "b:1").is_err() && beside(2, "a:1").is_err());
+        assert_eq!(peer("2=10.0.0.2:6050"), Ok((MasterId(2), "10.0.0.2:6050".to_owned())));
+        for wrong in ["", "2", "0=a:1", "x=a:1", "1=a", "1=0.0.0.0:6050"] {
+            assert!(peer(wrong).is_err(), "{wrong}");
+        }
+    }
+}

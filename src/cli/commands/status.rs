@@ -1,0 +1,134 @@
+//! `holdfast status`: every master, whether they agree, and a summary of the agents.
+
+use serde_json::{Value, json};
+
+use super::agent;
+use crate::cli::client::Client;
+use crate::cli::listing::Listing;
+use crate::cli::output::{Output, Screen, print};
+use crate::cli::resource;
+use crate::cli::watch::Watch;
+use crate::exit::Failure;
+
+/// A master by its address, and what it says of itself or why it does not.
+type Seen = (String, Result<Value, String>);
+
+/// Runs it.
+pub(crate) async fn run(client: &mut Client, output: Output, watch: &Watch) -> Result<(), Failure> {
+    let look = async |client: &mut Client| {
+        let servers = all(client).await;
+        let agents = match is_leaderless(&servers) {
+            true => Err(Failure::NoLeader("no master knows a leader".to_owned())),
+            false => agent::all(client).await,
+        };
+        match agents {
+            Ok(agents) => text(output, &servers, Some(counts(&agents)?)),
+            // The masters tell why: they are shown first.
+            Err(failure) => print(&text(output, &servers, None)?).and(Err(failure)),
+        }
+    };
+    watch.show(client, look).await
+}
+
+/// Whether some masters answer, and none of them knows a leader.
+fn is_leaderless(servers: &[Seen]) -> bool {
+    answers(servers).next().is_some() && answers(servers).all(|server| server["leader"].is_null())
+}
+
+fn answers(servers: &[Seen]) -> impl Iterator<Item = &Value> {
+    servers.iter().filter_map(|(_, seen)| seen.as_ref().ok())
+}
+
+fn text(output: Output, servers: &[Seen], counts: Option<Value>) -> Result<String, Failure> {
+    if output.is_data() {
+        return output.data(&json!({"servers": json(servers), "agents": counts}));
+    }
+    let masters = list(servers).text(output, Screen::of_output())?;
+    let Some(counts) = counts else { return Ok(masters) };
+    Ok(format!(
+        "{masters}\n{} agents ({} active), {} roles with reservations, {} volumes\n",
+        counts["total"], counts["active"], counts["roles"], counts["volumes"]
+    ))
+}
+
+const HEADERS: [&str; 6] = ["ID", "ROLE", "ADDRESS", "TERM", "APPLIED", "DIGEST"];
+
+/// The masters alone: `holdfast server status`.
+pub(crate) fn list(servers: &[Seen]) -> Listing {
+    let (headers, json) = (HEADERS.to_vec(), json(servers));
+    Listing { headers, narrow: HEADERS.len(), rows: rows(servers), json }
+}
+
+/// Every master given, and those that they know of.
+pub(crate) async fn all(client: &mut Client) -> Vec<Seen> {
+    let mut servers = Vec::new();
+    for place in 0.. {
+        let Some(address) = client.masters().get(place).cloned() else { break };
+        // A master may be given by another name than the one that it goes by.
+        if answers(&servers).any(|server| server["advertise"] == *address) {
+            continue;
+        }
+        let seen = client.get_at(&address, "/api/v1/server").await;
+        if let Ok(server) = &seen {
+            client.learn(&server["members"]);
+            client.learn(&json!([server["leader"]]));
+        }
+        servers.push((address, seen));
+    }
+    servers
+}
+
+fn json(servers: &[Seen]) -> Value {
+    let servers = servers.iter().map(|(address, seen)| match seen {
+        Ok(server) => json!({"address": address, "server": server}),
+        Err(error) => json!({"address": address, "error": error}),
+    });
+    servers.collect()
+}
+
+fn rows(servers: &[Seen]) -> Vec<Vec<String>> {
+    servers.iter().map(|(at, seen)| row(at, seen)).collect()
+}
+
+fn row(address: &str, seen: &Result<Value, String>) -> Vec<String> {
+    match seen {
+        Ok(server) => {
+            let digest = server["digest"]["sha256"].as_str().unwrap_or_default();
+            vec![
+                server["id"].to_string(),
+                server["role"].as_str().unwrap_or_default().to_owned(),
+                address.to_owned(),
+                server["term"].to_string(),
+                server["applied"].to_string(),
+                match server["quarantine"].is_object() {
+                    true => "(differs, is rebuilt)".to_owned(),
+                    false => digest.chars().take(12).collect(),
+                },
+            ]
+        }
+        Err(error) => {
+            let role = format!("({error})");
+            vec![
+                String::new(),
+                role,
+                address.to_owned(),
+                String::new(),
+                String::new(),
+                String::new(),
+            ]
+        }
+    }
+}
+
+fn counts(agents: &[Value]) -> Result<Value, Failure> {
+    let mut roles = std::collections::BTreeSet::new();
+    let mut volumes = 0;
+    for agent in agents {
+        for held in resource::reserved(agent)? {
+            volumes += usize::from(held.volume_id.is_some());
+            roles.insert(held.role);
+        }
+    }
+    let active = agents.iter().filter(|agent| agent["state"] == "active").count();
+    Ok(json!({"total": agents.len(), "active": active, "roles": roles.len(), "volumes": volumes}))
+}

@@ -1,0 +1,133 @@
+//! `holdfast top`: the cluster on one screen, as long as somebody looks. One small read for each
+//! interval, and a terminal gets only what has changed: it works over a slow line. What is shown
+//! is made in `top/seen.rs`.
+
+mod model;
+
+use std::io::{self, IsTerminal as _};
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use crossterm::event::{Event, EventStream, KeyCode, KeyEvent, KeyModifiers};
+use ratatui::DefaultTerminal;
+use ratatui::widgets::Paragraph;
+use serde_json::Value;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio_stream::StreamExt as _;
+
+use self::model::Seen;
+use crate::cli::client::Client;
+use crate::cli::watch::interval;
+use crate::exit::Failure;
+
+const PATH: &str = "/api/v1/overview";
+/// From when on an answer is late.
+const LATE: Duration = Duration::from_secs(2);
+
+/// An answer, and when it came.
+type Look = (Instant, Result<Value, Failure>);
+
+/// Flags of `top`.
+#[derive(Debug, Args)]
+pub(crate) struct Top {
+    /// How often to look
+    #[arg(long, value_name = "INTERVAL", default_value = "2s", value_parser = interval)]
+    interval: Duration,
+}
+
+/// Runs it until a key ends it.
+pub(crate) async fn run(client: &mut Client, top: &Top) -> Result<(), Failure> {
+    if !(io::stdin().is_terminal() && io::stdout().is_terminal()) {
+        let text = "top needs a terminal; see also: holdfast status --watch";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+    client.be_quiet();
+    let mut terminal = ratatui::try_init().map_err(|error| failed(&error))?;
+    let (tell, looks) = channel(1);
+    // A key is heard while an answer is on its way.
+    let ended = tokio::select! {
+        () = look(client, top.interval, tell) => Ok(()),
+        ended = show(&mut terminal, looks) => ended,
+    };
+    ratatui::restore();
+    ended
+}
+
+fn failed(error: &io::Error) -> Failure {
+    Failure::Refused(format!("terminal: {error}"))
+}
+
+/// Asks again and again, for as long as somebody takes the answers.
+async fn look(client: &mut Client, interval: Duration, tell: Sender<Look>) {
+    loop {
+        let answer = ask(client, &tell).await;
+        if let Ok(overview) = &answer {
+            client.learn(&overview["members"]);
+        }
+        if tell.send((Instant::now(), answer)).await.is_err() {
+            return;
+        }
+        tokio::time::sleep(interval).await;
+    }
+}
+
+/// One answer. While it is late, the screen says that it shows the past.
+async fn ask(client: &mut Client, tell: &Sender<Look>) -> Result<Value, Failure> {
+    let mut asking = pin!(client.get(PATH));
+    if let Ok(answer) = tokio::time::timeout(LATE, &mut asking).await {
+        return answer;
+    }
+    let late = Failure::NoLeader("no leader answers; this is what was seen last".to_owned());
+    // That nobody looks any more is noticed with the answer.
+    drop(tell.send((Instant::now(), Err(late))).await);
+    asking.await
+}
+
+/// Draws what was seen last, until a key ends it.
+async fn show(terminal: &mut DefaultTerminal, mut looks: Receiver<Look>) -> Result<(), Failure> {
+    let (mut seen, mut keys) = (Seen::default(), EventStream::new());
+    loop {
+        let drawn = terminal.draw(|frame| {
+            let area = frame.area();
+            frame.render_widget(Paragraph::new(seen.text(area.width.into())), area);
+        });
+        drawn.map_err(|error| failed(&error))?;
+        tokio::select! {
+            look = looks.recv() => match look {
+                Some((at, answer)) => seen.take(at, answer),
+                None => return Ok(()),
+            },
+            event = keys.next() => match event {
+                Some(Ok(Event::Key(key))) if is_end(key) => return Ok(()),
+                // Also when the terminal has another size: it is drawn anew.
+                Some(Ok(_)) => {}
+                Some(Err(error)) => return Err(failed(&error)),
+                None => return Ok(()),
+            },
+        }
+    }
+}
+
+/// The terminal hands Ctrl-C over like any other key.
+fn is_end(key: KeyEvent) -> bool {
+    let is_control = key.modifiers.contains(KeyModifiers::CONTROL);
+    match key.code {
+        KeyCode::Char('q') | KeyCode::Esc => true,
+        KeyCode::Char('c') => is_control,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_that_end_it() {
+        let is_end = |code, modifiers| is_end(KeyEvent::new(code, modifiers));
+        assert!(is_end(KeyCode::Char('q'), KeyModifiers::NONE));
+        assert!(is_end(KeyCode::Char('c'), KeyModifiers::CONTROL));
+        assert!(!is_end(KeyCode::Char('c'), KeyModifiers::NONE));
+    }
+}

@@ -1,0 +1,222 @@
+//! What `top` has seen of the cluster, and the text that it makes of that. Asks nobody, and knows
+//! no terminal but its width. Next: `../table.rs`.
+
+use std::time::Instant;
+
+use anstream::adapter::strip_str;
+use ratatui::style::Stylize as _;
+use ratatui::text::{Line, Text};
+use serde_json::Value;
+
+use crate::cli::commands::events::clock;
+use crate::cli::commands::server;
+use crate::cli::listing::Listing;
+use crate::cli::output::{Output, Screen, escape, text};
+use crate::cli::{resolve, resource};
+use crate::exit::Failure;
+
+/// Roles that get a line: the events below want some room, too.
+const ROLES_MAX: usize = 8;
+
+/// The last answer, and what two of them tell together.
+#[derive(Debug, Default)]
+pub(super) struct Seen {
+    overview: Value,
+    at: Option<Instant>,
+    operations_per_second: Option<f64>,
+    /// Why there is nothing newer.
+    trouble: Option<String>,
+}
+
+impl Seen {
+    /// Takes an answer in. What was seen before stays while there is none.
+    pub(super) fn take(&mut self, at: Instant, answer: Result<Value, Failure>) {
+        let overview = match answer {
+            Ok(overview) => overview,
+            Err(failure) => {
+                self.trouble = Some(failure.text().to_owned());
+                return;
+            }
+        };
+        self.operations_per_second = self.rate(at, &overview);
+        (self.overview, self.at, self.trouble) = (overview, Some(at), None);
+    }
+
+    /// How many operations ended since the last answer, if the same leader counted them.
+    fn rate(&self, at: Instant, overview: &Value) -> Option<f64> {
+        if leader(&self.overview)?["id"] != leader(overview)?["id"] {
+            return None;
+        }
+        let ended = |overview: &Value| overview["operations_ended"].as_f64();
+        let (seconds, count) =
+            (at.duration_since(self.at?).as_secs_f64(), ended(overview)? - ended(&self.overview)?);
+        (seconds > 0.0 && count >= 0.0).then(|| count / seconds)
+    }
+
+    /// The whole screen. What finds no room below is left out.
+    pub(super) fn text(&self, columns: usize) -> Text<'static> {
+        let mut lines = Vec::new();
+        if let Some(trouble) = &self.trouble {
+            lines.push(Line::from(escape::line(trouble.replace('\n', " "))).red());
+        }
+        if self.at.is_none() {
+            lines.push(Line::from("looking for the leader (q: end)"));
+            return lines.into();
+        }
+        lines.extend(self.summary().map(escape::line).map(Line::from));
+        for listing in [server::list(&self.overview["members"]), self.roles(), self.events()] {
+            lines.push(Line::default());
+            let screen = Screen { columns, ..Screen::SMALLEST };
+            let table = listing.text(Output::Table, Some(screen)).unwrap_or_default();
+            // The terminal is drawn by a library that knows colours of its own only.
+            let table = strip_str(&table).to_string();
+            let mut table = table.lines().map(|line| Line::from(line.to_owned()));
+            lines.extend(table.next().map(|headers| headers.bold()));
+            lines.extend(table);
+        }
+        lines.into()
+    }
+
+    fn summary(&self) -> [String; 3] {
+        let overview = &self.overview;
+        let number = |key: &str| text(&overview[key]);
+        let leader = match leader(overview) {
+            Some(leader) => format!("{} at {}", leader["id"], text(&leader["advertise"])),
+            None => "unknown".to_owned(),
+        };
+        let rate = self.operations_per_second.map(|rate| format!("{rate:.1}"));
+        let agents = ["active", "deactivated", "away", "unreachable"]
+            .map(|state| format!("{} {state}", overview["agents"][state]));
+        [
+            format!(
+                "leader {leader}, term {}, entry {} (q: end)",
+                number("term"),
+                number("applied")
+            ),
+            format!(
+                "operations: {} per second, {} pending",
+                rate.as_deref().unwrap_or("-"),
+                number("orders_pending")
+            ),
+            format!("agents: {}", agents.join(", ")),
+        ]
+    }
+
+    fn roles(&self) -> Listing {
+        let roles = self.overview["roles"].as_array().map_or(&[][..], Vec::as_slice);
+        let shown = roles.iter().take(ROLES_MAX);
+        let mut rows: Vec<Vec<String>> = shown
+            .map(|role| vec![text(&role["role"]), resource::summary(&role["reserved"])])
+            .collect();
+        let all = self.overview["roles_all"].as_u64().unwrap_or_default();
+        let others = all.saturating_sub(rows.len() as u64);
+        if others > 0 {
+            rows.push(vec![format!("({others} more)"), String::new()]);
+        }
+        Listing { headers: vec!["ROLE", "RESERVED"], narrow: 2, rows, json: Value::Null }
+    }
+
+    /// The newest first: the oldest ones find no room.
+    fn events(&self) -> Listing {
+        let events = self.overview["events"].as_array().into_iter().flatten().rev();
+        let cells = |event: &Value| {
+            let detail = text(&event["detail"]);
+            let detail = detail.split(' ').map(|word| resolve::short(word).unwrap_or(word));
+            vec![
+                clock(event["time"].as_u64().unwrap_or_default()),
+                text(&event["type"]),
+                text(&event["about"]),
+                detail.collect::<Vec<_>>().join(" "),
+            ]
+        };
+        let headers = vec!["TIME", "EVENT", "ABOUT", "DETAIL"];
+        Listing { headers, narrow: 4, rows: events.map(cells).collect(), json: Value::Null }
+    }
+}
+
+/// The member that leads.
+fn leader(overview: &Value) -> Option<&Value> {
+    overview["members"].as_array()?.iter().find(|member| member["leader"] == true)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use ratatui::Terminal;
+    use ratatui::backend::TestBackend;
+    use ratatui::widgets::Paragraph;
+    use serde_json::json;
+
+    use super::*;
+
+    const COLUMNS: u16 = 80;
+
+    /// What a terminal of 80 columns shows.
+    fn screen(seen: &Seen, lines: u16) -> Vec<String> {
+        let mut terminal = Terminal::new(TestBackend::new(COLUMNS, lines)).unwrap();
+        let text = seen.text(COLUMNS.into());
+        terminal.draw(|frame| frame.render_widget(Paragraph::new(text), frame.area())).unwrap();
+        let cells = terminal.backend().buffer().content.chunks(COLUMNS.into());
+        let lines = cells.map(|line| line.iter().map(|cell| cell.symbol()).collect::<String>());
+        lines.map(|line| line.trim_end().to_owned()).collect()
+    }
+
+    fn overview(leader: u64, ended: u64) -> Value {
+        let member = |id: u64| {
+            json!({"id": id, "role": "voter", "leader": id == leader, "answering": true,
+                "peer": format!("10.0.0.{id}:6050"), "advertise": format!("10.0.0.{id}:5050"),
+                "matched": 1042, "lag": if id == leader { 0 } else { 3 }})
+        };
+        let agent = "4ex4si26u2saqzhkral-S0";
+        json!({"term": 7, "applied": 1042, "members": [member(1), member(2)],
+            "agents": {"active": 2, "deactivated": 0, "away": 1, "unreachable": 0},
+            "operations_ended": ended, "orders_pending": 4, "roles_all": 3,
+            "roles": [{"role": "ads", "reserved": {"cpus": 1.0, "disk": 2048.0}},
+                {"role": "web", "reserved": {"mem": 128.0}}],
+            "events": [
+                {"place": "9-1", "time": 3600, "type": "AGENT_ADDED", "about": agent,
+                    "detail": "host1"},
+                {"place": "10-1", "time": 3661, "type": "OPERATION_UPDATED", "about": "9-2",
+                    "detail": format!("RESERVE OPERATION_FINISHED on {agent}")}]})
+    }
+
+    #[test]
+    fn one_screen() {
+        let (mut seen, begin) = (Seen::default(), Instant::now());
+        assert_eq!(screen(&seen, 1), ["looking for the leader (q: end)"]);
+        seen.take(begin, Ok(overview(1, 100)));
+        seen.take(begin + Duration::from_secs(2), Ok(overview(1, 125)));
+        let expected = "\
+leader 1 at 10.0.0.1:5050, term 7, entry 1042 (q: end)
+operations: 12.5 per second, 4 pending
+agents: 2 active, 0 deactivated, 1 away, 0 unreachable
+
+ID  ROLE   STATE      PEER           ADDRESS        LAG
+1   voter  leader     10.0.0.1:6050  10.0.0.1:5050  0
+2   voter  answering  10.0.0.2:6050  10.0.0.2:5050  3
+
+ROLE      RESERVED
+ads       cpus:1 disk:2048
+web       mem:128
+(1 more)  -
+
+TIME      EVENT              ABOUT  DETAIL
+01:01:01  OPERATION_UPDATED  9-2    RESERVE OPERATION_FINISHED on S0
+01:00:00  AGENT_ADDED        S0     host1";
+        assert_eq!(screen(&seen, 16), expected.lines().collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_new_leader_begins_to_count_anew() {
+        let (mut seen, begin) = (Seen::default(), Instant::now());
+        seen.take(begin, Ok(overview(1, 100)));
+        seen.take(begin + Duration::from_secs(1), Ok(overview(2, 5)));
+        assert!(screen(&seen, 2)[1].starts_with("operations: - per second"));
+        let failure = Failure::NoLeader("no leader answered".to_owned());
+        seen.take(begin + Duration::from_secs(2), Err(failure));
+        let shown = screen(&seen, 2);
+        assert_eq!(shown[0], "no leader answered");
+        assert!(shown[1].starts_with("leader 2 at"), "what is known stays: {shown:?}");
+    }
+}

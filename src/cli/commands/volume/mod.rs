@@ -1,0 +1,388 @@
+//! `holdfast volume list|inspect|create|destroy|grow|shrink`. Next: `volume/safeguard.rs`.
+
+mod safeguard;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use resources::resource::value::Value as Amount;
+use resources::resource::{Persistence, Resource, VolumeMode, VolumeMount};
+use resources::types::id::{Principal, VolumeId};
+use resources::types::role::Role;
+use serde_json::{Value, json};
+
+use super::agent;
+use crate::cli::client::Client;
+use crate::cli::client::call::query;
+use crate::cli::listing::{Listing, View};
+use crate::cli::mutation::{IfVersion, Mutation, confirm, duration};
+use crate::cli::output::{Output, print, print_data, table, text};
+use crate::cli::resource;
+use crate::cli::resource::Held;
+use crate::cli::selection::{Fields, Labels};
+use crate::exit::Failure;
+
+use self::safeguard::Care;
+
+const PATH: &str = "/api/v1/volumes";
+
+/// The commands of this noun.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List the persistent volumes
+    #[command(after_help = "Example: holdfast volume list --field agent_id=S0 --sort-by mb")]
+    List {
+        #[command(flatten)]
+        fields: Fields,
+        #[command(flatten)]
+        labels: Labels,
+        #[command(flatten)]
+        view: View,
+    },
+    /// Show one volume
+    #[command(after_help = "Example: holdfast volume inspect v1")]
+    Inspect(Inspect),
+    /// Create a volume from disk that is reserved for its role
+    #[command(after_help = "Example: holdfast volume create --agent S0 --role ads --id v1 \
+                            --size 512 --path data")]
+    Create(Create),
+    /// Destroy a volume with its data; the disk stays reserved
+    #[command(after_help = "Example: holdfast volume destroy --agent S0 --role ads --id v1 \
+                            --grace 24h")]
+    Destroy(Destroy),
+    /// Take a volume out of the trash: it was destroyed with --grace, and that is not over
+    #[command(after_help = "Example: holdfast volume restore --agent S0 --role ads --id v1")]
+    Restore(Care),
+    /// Let nobody destroy a volume
+    #[command(after_help = "Example: holdfast volume protect --agent S0 --role ads --id v1")]
+    Protect(Care),
+    /// Let a volume be destroyed again
+    #[command(after_help = "Example: holdfast volume unprotect --agent S0 --role ads --id v1")]
+    Unprotect(Care),
+    /// Add reserved disk to a volume; its data stays
+    #[command(after_help = "Example: holdfast volume grow --agent S0 --role ads --id v1 --by 128")]
+    Grow(Resize),
+    /// Take disk from a volume; its data stays
+    #[command(after_help = "Example: holdfast volume shrink --agent S0 --role ads --id v1 \
+                            --by 128")]
+    Shrink(Resize),
+}
+
+/// Flags of `volume inspect`.
+#[derive(Debug, Args)]
+pub(crate) struct Inspect {
+    /// Id of the volume
+    id: String,
+    /// Agent, where several hold a volume of that id
+    #[arg(long)]
+    agent: Option<String>,
+    /// Role, where several have a volume of that id
+    #[arg(long)]
+    role: Option<String>,
+}
+
+/// Flags of `volume create`.
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// Agent: its id, the end of it, or its host name
+    #[arg(long)]
+    agent: String,
+    #[command(flatten)]
+    wanted: Wanted,
+    #[command(flatten)]
+    version: IfVersion,
+    #[command(flatten)]
+    mutation: Mutation,
+}
+
+/// Which volume is to be created, out of which disk.
+#[derive(Debug, Args)]
+pub(crate) struct Wanted {
+    /// Role that the disk is reserved for
+    #[arg(long, value_parser = resource::role)]
+    role: Role,
+    /// Id of the volume: unique per role on the agent
+    #[arg(long, value_parser = volume_id)]
+    id: VolumeId,
+    /// Size in MB
+    #[arg(long, value_name = "MB")]
+    size: String,
+    /// Where tasks see it: one name in their sandbox
+    #[arg(long, value_name = "NAME")]
+    path: String,
+    /// Root of a PATH or MOUNT disk [default: the disk of the work directory]
+    #[arg(long, value_name = "DIR")]
+    root: Option<String>,
+    /// Let several tasks use it at a time
+    #[arg(long)]
+    shared: bool,
+}
+
+/// Which volume.
+#[derive(Debug, Args)]
+struct Which {
+    /// Agent: its id, the end of it, or its host name
+    #[arg(long)]
+    agent: String,
+    /// Role of the volume
+    #[arg(long)]
+    role: String,
+    /// Id of the volume
+    #[arg(long)]
+    id: String,
+}
+
+impl Which {
+    /// The agent's id, and the volume.
+    async fn find(&self, client: &mut Client) -> Result<(String, Held), Failure> {
+        let agents = agent::all(client).await?;
+        let agent = agent::find(&agents, &self.agent)?;
+        let held = resource::reserved(agent)?;
+        let agent = agent::id(agent)?;
+        let is_it =
+            |held: &Held| held.volume_id.as_ref() == Some(&self.id) && held.role == self.role;
+        let volume = held.into_iter().find(is_it).ok_or_else(|| {
+            let (id, role) = (&self.id, &self.role);
+            Failure::Refused(format!("agent {agent} has no volume '{id}' of role '{role}'"))
+        })?;
+        Ok((agent.to_owned(), volume))
+    }
+}
+
+/// Flags of `volume destroy`.
+#[derive(Debug, Args)]
+pub(crate) struct Destroy {
+    #[command(flatten)]
+    which: Which,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    /// Keep its data for so long: `volume restore` takes it back until then
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    grace: Option<Duration>,
+    /// Also when its directory is missing: what is in it would be lost to everybody
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    version: IfVersion,
+    #[command(flatten)]
+    mutation: Mutation,
+}
+
+/// Flags of `volume grow` and `volume shrink`.
+#[derive(Debug, Args)]
+pub(crate) struct Resize {
+    #[command(flatten)]
+    which: Which,
+    /// How many MB
+    #[arg(long, value_name = "MB")]
+    by: String,
+    #[command(flatten)]
+    version: IfVersion,
+    #[command(flatten)]
+    mutation: Mutation,
+}
+
+fn volume_id(text: &str) -> Result<VolumeId, String> {
+    text.parse().map_err(|error: resources::types::id::InvalidId| error.to_string())
+}
+
+/// Runs one.
+pub(crate) async fn run(
+    client: &mut Client,
+    output: Output,
+    principal: Option<&str>,
+    command: Command,
+) -> Result<(), Failure> {
+    match command {
+        Command::List { fields, labels, view } => {
+            let path = fields.path_with(client, PATH, &labels).await?;
+            let look = async |client: &mut Client| Ok(list(client.list(&path).await?));
+            view.show(client, output, look).await
+        }
+        Command::Inspect(asked) => inspect(client, output, &asked).await,
+        Command::Create(create) => {
+            let agents = agent::all(client).await?;
+            let agent = agent::find(&agents, &create.agent)?;
+            let volume = volume(&resource::reserved(agent)?, principal, &create.wanted)?;
+            let body = resource::body(agent::id(agent)?, "volumes", &resource::wire(&[volume])?);
+            let (version, kind) = (&create.version, "CREATE_VOLUMES");
+            create.mutation.execute(client, output, version, kind, body).await
+        }
+        Command::Restore(care) => care.give(client, output, "RESTORE").await,
+        Command::Protect(care) => care.give(client, output, "PROTECT").await,
+        Command::Unprotect(care) => care.give(client, output, "UNPROTECT").await,
+        Command::Destroy(Destroy {
+            which, grace: Some(grace), force, version, mutation, ..
+        }) => {
+            let mutation = mutation.forced(force);
+            safeguard::trash(client, output, &Care { which, version, mutation }, grace).await
+        }
+        Command::Destroy(destroy) => {
+            let (agent, volume) = destroy.which.find(client).await?;
+            if !(destroy.yes || destroy.mutation.is_dry_run()) {
+                confirm(&format!("Destroy {} on agent {agent} with its data?", volume.text))?;
+            }
+            let body = resource::body(&agent, "volumes", &[volume.json]);
+            let (version, kind) = (&destroy.version, "DESTROY_VOLUMES");
+            let mutation = destroy.mutation.forced(destroy.force);
+            mutation.execute(client, output, version, kind, body).await
+        }
+        Command::Grow(grow) => {
+            let (agent, volume) = grow.which.find(client).await?;
+            let mut addition = volume.resource.clone();
+            addition.value = megabytes("--by", &grow.by)?;
+            addition.shared = false;
+            if let Some(disk) = addition.disk.as_mut().map(Arc::make_mut) {
+                (disk.persistence, disk.volume) = (None, None);
+            }
+            addition.disk = addition.disk.filter(|disk| disk.source.is_some());
+            let addition = &resource::wire(&[addition])?[0];
+            let body = json!({
+                "agent_id": {"value": agent}, "volume": volume.json, "addition": addition,
+            });
+            grow.mutation.execute(client, output, &grow.version, "GROW_VOLUME", body).await
+        }
+        Command::Shrink(shrink) => {
+            let (agent, volume) = shrink.which.find(client).await?;
+            let subtract = resource::scalar(&megabytes("--by", &shrink.by)?);
+            let body = json!({
+                "agent_id": {"value": agent}, "volume": volume.json, "subtract": subtract,
+            });
+            shrink.mutation.execute(client, output, &shrink.version, "SHRINK_VOLUME", body).await
+        }
+    }
+}
+
+/// A number of MB as the amount of a disk.
+fn megabytes(flag: &str, text: &str) -> Result<Amount, Failure> {
+    let parsed = resource::parse(flag, &format!("disk:{text}"))?;
+    match parsed.as_slice() {
+        [disk] => Ok(disk.value.clone()),
+        _ => Err(Failure::Usage(format!("{flag} '{text}': expected a number"))),
+    }
+}
+
+/// The volume to create: it takes over the reservations and the source of the disk it is cut from.
+pub(crate) fn volume(
+    held: &[Held],
+    principal: Option<&str>,
+    create: &Wanted,
+) -> Result<Resource, Failure> {
+    let size = megabytes("--size", &create.size)?;
+    let root = |resource: &Resource| resource.disk_source().map(|source| source.root.clone());
+    let wanted = create.root.clone().map(Some);
+    let mut fitting: Vec<&Held> = held
+        .iter()
+        .filter(|held| held.resource.name == "disk" && held.volume_id.is_none())
+        .filter(|held| held.role == create.role.as_str() && root(&held.resource) == wanted)
+        .collect();
+    if fitting.iter().any(|held| Some(held.principal()) == principal) {
+        fitting.retain(|held| Some(held.principal()) == principal);
+    }
+    if fitting.iter().any(|held| held.resource.value.contains(&size)) {
+        fitting.retain(|held| held.resource.value.contains(&size));
+    }
+    let stacks: BTreeSet<_> = fitting.iter().map(|held| &held.resource.reservations).collect();
+    let (Some(disk), 0 | 1) = (fitting.first(), stacks.len()) else {
+        let role = &create.role;
+        return Err(match fitting.is_empty() {
+            true => Failure::Conflict(format!(
+                "no such disk is reserved for '{role}' there; reserve some first: holdfast \
+                 reservation create"
+            )),
+            false => Failure::Usage(format!(
+                "several reservations of disk for '{role}' differ by principal or labels; say \
+                 which by --principal"
+            )),
+        });
+    };
+    let mut volume = disk.resource.clone();
+    let reserver = volume.reservations.last().and_then(|top| top.principal.clone());
+    volume.value = size;
+    volume.shared = create.shared;
+    let details = Arc::make_mut(volume.disk.get_or_insert_default());
+    details.persistence = Some(Persistence {
+        id: create.id.clone(),
+        principal: principal.map(Principal::new).or(reserver),
+    });
+    details.volume =
+        Some(VolumeMount { container_path: create.path.clone(), mode: VolumeMode::Rw });
+    Ok(volume)
+}
+
+const HEADERS: [&str; 9] =
+    ["ID", "ROLE", "AGENT", "MB", "PATH", "STATE", "CREATOR", "DISK", "LABELS"];
+
+fn cells(volume: &Value) -> Vec<String> {
+    let source = &volume["resource"]["disk"]["source"];
+    let root = [&source["path"]["root"], &source["mount"]["root"]];
+    let root = root.into_iter().find_map(Value::as_str).unwrap_or_default();
+    vec![
+        text(&volume["id"]),
+        text(&volume["role"]),
+        text(&volume["agent_id"]),
+        text(&volume["size"]).trim_end_matches(".0").to_owned(),
+        text(&volume["container_path"]),
+        match (&volume["unavailable"], &volume["confirmed"]) {
+            (Value::Bool(true), _) => "unavailable",
+            _ if volume["restorable_for"].is_number() => "trash",
+            (_, Value::Bool(false)) => "pending",
+            _ if volume["protected"] == true => "protected",
+            _ => "ready",
+        }
+        .to_owned(),
+        text(&volume["creator"]),
+        format!("{} {root}", text(&volume["disk_type"])).trim_end().to_owned(),
+        resource::listed_labels(&volume["labels"]),
+    ]
+}
+
+fn list(volumes: Vec<Value>) -> Listing {
+    let rows = volumes.iter().map(cells).collect();
+    Listing { headers: HEADERS.to_vec(), narrow: 6, rows, json: Value::Array(volumes) }
+}
+
+async fn inspect(client: &mut Client, output: Output, asked: &Inspect) -> Result<(), Failure> {
+    let agent = match &asked.agent {
+        Some(name) => Some(agent::resolve(client, name).await?),
+        None => None,
+    };
+    let further = [("agent_id", agent.as_deref()), ("role", asked.role.as_deref())];
+    let further = further.iter().filter_map(|(name, value)| Some((*name, (*value)?)));
+    let wanted = query(PATH, [("id", asked.id.as_str())].into_iter().chain(further));
+    let fitting = client.list(&wanted).await?;
+    let id = &asked.id;
+    let [volume] = fitting.as_slice() else {
+        return Err(match fitting.len() {
+            0 => Failure::Refused(format!("there is no such volume '{id}'")),
+            several => Failure::Usage(format!(
+                "{several} volumes are called '{id}'; say which by --agent and --role"
+            )),
+        });
+    };
+    if output.is_data() {
+        return print_data(output, volume);
+    }
+    let facts: Vec<[String; 2]> =
+        HEADERS.iter().map(|h| h.to_lowercase()).zip(cells(volume)).map(Into::into).collect();
+    print(&table::render(&["FIELD", "VALUE"], &facts))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row() {
+        let volume = json!({"id": "v1", "role": "ads", "agent_id": "c-S0", "size": 512.0,
+            "container_path": "data", "creator": null, "disk_type": "PATH", "unavailable": false,
+            "confirmed": false, "labels": [{"key": "env", "value": "prod"}, {"key": "team"}],
+            "resource": {"disk": {"source": {"type": "PATH", "path": {"root": "/ssd"}}}}});
+        let expected =
+            ["v1", "ads", "c-S0", "512", "data", "pending", "", "PATH /ssd", "env=prod team"];
+        assert_eq!(cells(&volume), expected);
+    }
+}

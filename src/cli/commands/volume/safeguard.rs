@@ -1,0 +1,56 @@
+//! `holdfast volume protect|unprotect|restore`, and `destroy --grace`: what stands between a volume
+//! and its end.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use super::Which;
+use crate::cli::client::Client;
+use crate::cli::mutation::{IfVersion, Mutation};
+use crate::cli::output::Output;
+use crate::exit::Failure;
+
+const CALL: &str = "SAFEGUARD_VOLUMES";
+
+/// Flags of commands that change the safeguard of a volume.
+#[derive(Debug, Args)]
+pub(crate) struct Care {
+    #[command(flatten)]
+    pub(super) which: Which,
+    #[command(flatten)]
+    pub(super) version: IfVersion,
+    #[command(flatten)]
+    pub(super) mutation: Mutation,
+}
+
+impl Care {
+    pub(super) async fn give(
+        &self,
+        client: &mut Client,
+        output: Output,
+        change: &str,
+    ) -> Result<(), Failure> {
+        let (agent, volume) = self.which.find(client).await?;
+        let body =
+            json!({"agent_id": {"value": agent}, "volumes": [volume.json], "change": change});
+        self.mutation.execute(client, output, &self.version, CALL, body).await
+    }
+}
+
+/// Destroys a volume after a while.
+pub(super) async fn trash(
+    client: &mut Client,
+    output: Output,
+    care: &Care,
+    grace: Duration,
+) -> Result<(), Failure> {
+    let (agent, volume) = care.which.find(client).await?;
+    let nanoseconds = u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX).min(i64::MAX as u64);
+    let body = json!({
+        "agent_id": {"value": agent}, "volumes": [volume.json], "change": "TRASH",
+        "grace_period": {"nanoseconds": nanoseconds},
+    });
+    care.mutation.execute(client, output, &care.version, CALL, body).await
+}

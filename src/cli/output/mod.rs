@@ -1,0 +1,162 @@
+//! The four forms of an answer, and standard output. The only place that prints there, and it
+//! escapes control characters (`escape.rs`).
+
+mod color;
+pub(crate) mod escape;
+pub(crate) mod table;
+
+use std::borrow::Cow;
+use std::io::{self, IsTerminal as _, Write as _};
+
+use anstream::adapter::strip_str;
+use anstream::{AutoStream, ColorChoice};
+use clap::ValueEnum;
+use serde_json::Value;
+
+use crate::exit::Failure;
+use crate::progress;
+
+/// Form of an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Output {
+    /// Columns
+    Table,
+    /// More columns, and nothing cut
+    Wide,
+    /// JSON
+    Json,
+    /// YAML
+    Yaml,
+}
+
+impl Output {
+    /// Whether it is for programs.
+    pub(crate) fn is_data(self) -> bool {
+        matches!(self, Self::Json | Self::Yaml)
+    }
+
+    /// A value in this form. One that has no table is JSON for people, too.
+    pub(crate) fn data(self, value: &Value) -> Result<String, Failure> {
+        match self {
+            Self::Table | Self::Wide | Self::Json => Ok(format!("{value:#}\n")),
+            // Begins a document: several may follow one another.
+            Self::Yaml => match serde_saphyr::to_string(value) {
+                Ok(text) if escape::page(&text) == text => Ok(format!("---\n{text}")),
+                // An escape would change a bare YAML string. JSON is YAML too, and quotes them all.
+                Ok(_) => Ok(format!("---\n{value:#}\n")),
+                Err(error) => Err(Failure::Refused(format!("no YAML can be made of it: {error}"))),
+            },
+        }
+    }
+}
+
+/// A value as the text of a cell.
+pub(crate) fn text(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// Prints a value in the form asked for.
+pub(crate) fn print_data(output: Output, value: &Value) -> Result<(), Failure> {
+    print(&output.data(value)?)
+}
+
+/// The text with control characters escaped. It loses its colours where standard output is no
+/// terminal or `NO_COLOR` is set, and nobody asks for them by `CLICOLOR_FORCE`.
+pub(crate) fn printable(text: &str) -> Cow<'_, str> {
+    let text = escape::page(text);
+    let has_colours = text.contains('\x1b');
+    match AutoStream::choice(&io::stdout()) {
+        ColorChoice::Never if has_colours => strip_str(&text).to_string().into(),
+        _ => text,
+    }
+}
+
+/// Prints lines to standard output. A reader that went away is no failure.
+pub(crate) fn print(text: &str) -> Result<(), Failure> {
+    print_for(text).map(drop)
+}
+
+/// Prints exactly one line, whatever the values in it hold.
+pub(crate) fn print_line(text: &str) -> Result<(), Failure> {
+    print(&(escape::line(text) + "\n"))
+}
+
+/// Whether somebody still reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reader {
+    There,
+    Gone,
+}
+
+/// Prints lines for a command that goes on for as long as somebody reads.
+pub(crate) fn print_for(text: &str) -> Result<Reader, Failure> {
+    print_raw(&printable(text))
+}
+
+/// Prints text that is [`printable`] already, among this program's own terminal commands.
+pub(super) fn print_raw(text: &str) -> Result<Reader, Failure> {
+    let write = || {
+        let mut out = io::stdout().lock();
+        out.write_all(text.as_bytes()).and_then(|()| out.flush())
+    };
+    match progress::above(write) {
+        Ok(()) => Ok(Reader::There),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Reader::Gone),
+        Err(error) => Err(Failure::Refused(format!("standard output: {error}"))),
+    }
+}
+
+/// Size of a terminal, in letters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Screen {
+    pub(crate) columns: usize,
+    pub(crate) lines: usize,
+}
+
+impl Screen {
+    /// What everybody has.
+    pub(crate) const SMALLEST: Self = Self { columns: 80, lines: 24 };
+
+    /// That of standard output, when it is one.
+    pub(crate) fn of_output() -> Option<Self> {
+        io::stdout().is_terminal().then(|| match crossterm::terminal::size() {
+            // Some terminals do not say how large they are.
+            Ok((0, _) | (_, 0)) | Err(_) => Self::SMALLEST,
+            Ok((columns, lines)) => Self { columns: columns.into(), lines: lines.into() },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn data_keeps_its_values_when_it_is_escaped() {
+        for text in ["a\x1b[39m\r\nb", "a\x7f\u{9b}\u{85}", "a\u{202e}b", "a\u{2028}b\n"] {
+            let value = json!({text: [text]});
+            let [json, yaml] = [Output::Json, Output::Yaml]
+                .map(|output| printable(&output.data(&value).unwrap()).into_owned());
+            assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), value);
+            assert_eq!(serde_saphyr::from_str::<Value>(&yaml).unwrap(), value);
+            assert!(!(json + &yaml).replace('\n', "").contains(escape::is_control), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn yaml_says_the_same_as_json() {
+        let value = json!([{"role": "no", "mb": 1.0, "labels": [], "id": "0001", "path": null,
+            "text": "a: b\n  c", "empty": ""}]);
+        let text = Output::Yaml.data(&value).unwrap();
+        assert!(text.starts_with("---\n") && text.ends_with('\n'), "{text}");
+        // Readers of older YAML take a bare `no` for false.
+        assert!(!text.contains("role: no\n"), "{text}");
+        assert_eq!(serde_saphyr::from_str::<Value>(&text).unwrap(), value);
+    }
+}

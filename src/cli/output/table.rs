@@ -1,0 +1,159 @@
+//! Tables without lines: columns padded with blanks, fit for a terminal and for `awk`. Next:
+//! `tone.rs` (their colours).
+
+use comfy_table::{Cell, ContentArrangement, Table, presets};
+
+use super::{Screen, color, escape};
+use crate::cli::resolve;
+
+/// Blanks between two columns.
+const GAP: usize = 2;
+
+/// Renders rows under their headers; ends with a line break. An empty cell shows as `-`, so that
+/// columns can be counted. States have colours: what is printed loses them where nobody sees them.
+pub(crate) fn render<R, C>(headers: &[&str], rows: &[R]) -> String
+where
+    R: AsRef<[C]>,
+    C: AsRef<str>,
+{
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(headers);
+    table.enforce_styling().style_text_only();
+    for row in rows {
+        let cells = row.as_ref().iter().zip(headers).map(|(cell, header)| match cell.as_ref() {
+            "" => Cell::new("-"),
+            text => match color::colour(header, text) {
+                Some(colour) => Cell::new(escape::line(text)).fg(colour),
+                None => Cell::new(escape::line(text)),
+            },
+        });
+        table.add_row(cells);
+    }
+    lines(table)
+}
+
+fn lines(mut table: Table) -> String {
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
+    }
+    let mut text = String::new();
+    for line in table.lines() {
+        text.push_str(line.trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+/// Renders names with their values. On a screen, what is too long goes on in the next line.
+pub(crate) fn facts(facts: &[[String; 2]], screen: Option<Screen>) -> String {
+    let mut table = Table::new();
+    table
+        .load_style(presets::NOTHING)
+        .add_rows(facts.iter().map(|fact| fact.each_ref().map(escape::line)));
+    if let Some(columns) = screen.and_then(|screen| screen.columns.try_into().ok()) {
+        table.set_content_arrangement(ContentArrangement::Dynamic).set_width(columns);
+    }
+    lines(table)
+}
+
+/// Makes a table no wider than that. Ids lose the part that all of a cluster have in common; if
+/// that is not enough, the widest texts are cut, and the first column, which says what a line is
+/// about, last of all. Numbers and headers stay whole.
+pub(crate) fn fit(headers: &[&str], rows: &mut [Vec<String>], columns_max: usize) {
+    // Escapes take room.
+    rows.iter_mut().flatten().for_each(|cell| *cell = escape::line(&cell));
+    if columns(&widths(headers, rows, |_| true)) <= columns_max {
+        return;
+    }
+    for cell in rows.iter_mut().flatten() {
+        if let Some(short) = resolve::short(cell).map(str::to_owned) {
+            *cell = short;
+        }
+    }
+    let needed = widths(headers, rows, |cell| cell.parse::<f64>().is_ok());
+    let mut widths = widths(headers, rows, |_| true);
+    while columns(&widths) > columns_max {
+        let cut = (0..widths.len()).filter(|place| widths[*place] > needed[*place]);
+        let Some(widest) = cut.max_by_key(|place| (*place > 0, widths[*place])) else { break };
+        widths[widest] -= 1;
+    }
+    for row in rows {
+        for (cell, width) in row.iter_mut().zip(&widths) {
+            if length(cell) > *width {
+                *cell = cell.chars().take(width.saturating_sub(1)).chain(['…']).collect();
+            }
+        }
+    }
+}
+
+/// How wide each column is, when only these cells count.
+fn widths(headers: &[&str], rows: &[Vec<String>], counts: impl Fn(&str) -> bool) -> Vec<usize> {
+    let width = |(place, header): (usize, &&str)| {
+        let cells = rows.iter().filter_map(|row| row.get(place)).filter(|cell| counts(cell));
+        cells.map(|cell| length(cell)).max().unwrap_or_default().max(length(header))
+    };
+    headers.iter().enumerate().map(width).collect()
+}
+
+/// How long the lines are.
+fn columns(widths: &[usize]) -> usize {
+    widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1)
+}
+
+fn length(text: &str) -> usize {
+    text.chars().count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_facts_are_wrapped_and_whole() {
+        let text = facts(&[["role".to_owned(), "x".repeat(200)]], Some(Screen::SMALLEST));
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+        assert_eq!(text.matches('x').count(), 200);
+    }
+
+    #[test]
+    fn columns_are_aligned_and_never_empty() {
+        let rows = [["a", ""], ["long", "x y"]];
+        assert_eq!(render(&["ID", "NAME"], &rows), "ID    NAME\na     -\nlong  x y\n");
+    }
+
+    #[test]
+    fn a_cell_forges_no_row() {
+        let row = ["a\r\nb".to_owned(), "\x1b[39m".to_owned()];
+        assert_eq!(render(&["ID", "X"], &[&row]), "ID      X\na\\r\\nb  \\u001b[39m\n");
+        assert_eq!(facts(&[row], None), "a\\r\\nb  \\u001b[39m\n");
+    }
+
+    #[test]
+    fn colours_take_no_room() {
+        let rows = [["active", "a"], ["lost", "b"], ["x", "c"]];
+        let text = render(&["STATE", "ID"], &rows);
+        assert_ne!(text.lines().nth(1), Some("active  a"));
+        let plain = anstream::adapter::strip_str(&text).to_string();
+        assert_eq!(plain, "STATE   ID\nactive  a\nlost    b\nx       c\n");
+    }
+
+    fn fitted(row: [&str; 4], columns_max: usize) -> Vec<String> {
+        let headers = ["ID", "AGENT", "MB", "TEXT"];
+        let mut rows = vec![row.map(str::to_owned).to_vec()];
+        fit(&headers, &mut rows, columns_max);
+        let lines = render(&headers, &rows);
+        assert!(lines.lines().all(|line| length(line) <= columns_max), "{lines}");
+        rows.remove(0)
+    }
+
+    #[test]
+    fn a_table_that_is_too_wide_is_made_to_fit() {
+        let agent = "4ex4si26u2saqzhkral-S0";
+        let row = ["v1", agent, "1024.5", "and some more"];
+        assert_eq!(fitted(row, 80), row);
+        assert_eq!(fitted(row, 40), ["v1", "S0", "1024.5", "and some more"]);
+        assert_eq!(fitted(row, 24), ["v1", "S0", "1024.5", "and …"]);
+        let long = ["a-volume-with-a-long-name", agent, "1024.5", "and some more"];
+        assert_eq!(fitted(long, 30), ["a-volume…", "S0", "1024.5", "and…"]);
+    }
+}
