@@ -16,32 +16,23 @@
     reason = "an assumption that fails ends the test, and processes tell each other what they saw"
 )]
 
-mod acks;
-mod agent;
 mod checks;
-mod climate;
+mod clients;
 #[allow(dead_code, reason = "shared with the simulation of consensus alone")]
 #[path = "../../raft/tests/support/disk.rs"]
 mod disk;
+mod fault_profile;
 #[allow(dead_code, reason = "shared with the simulation of consensus alone")]
 #[path = "../../raft/tests/support/faulty.rs"]
 mod faulty;
-mod master;
 #[path = "../../raft/tests/sim/network.rs"]
 mod network;
-mod notes;
-mod operator;
-mod plot;
-mod probe;
-mod processes;
+mod nodes;
+mod observations;
 #[allow(dead_code, reason = "shared with the simulation of consensus alone")]
 #[path = "../../raft/tests/support/recorder.rs"]
 mod recorder;
-mod scheduler;
 mod seeds;
-mod threads;
-mod wire;
-mod witness;
 mod world;
 
 use std::time::Duration;
@@ -49,7 +40,7 @@ use std::time::Duration;
 use mimalloc::MiMalloc;
 use rustix::time::{ClockId, clock_gettime};
 
-use climate::Climate;
+use fault_profile::Climate;
 use world::World;
 
 /// As in the shipped program.

@@ -4,9 +4,9 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod clients;
-mod guide;
-mod house;
-mod reports;
+mod docs;
+mod field_reports;
+mod layout;
 
 use std::collections::BTreeSet;
 use std::fs;

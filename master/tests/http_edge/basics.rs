@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::calls::{call, form, reservation, send};
+use crate::support::calls::{call, form, reservation, send};
 use crate::support::{Agent, Cluster, client, get, json, until};
 
 const JSON: &str = "application/json";

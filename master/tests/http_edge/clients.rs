@@ -4,8 +4,8 @@
 
 use serde_json::{Value, json};
 
-use crate::calls::{call, form, send};
 use crate::scheduler::{Stream, ask, subscribe};
+use crate::support::calls::{call, form, send};
 use crate::support::{self, Agent, Cluster, get, until};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,30 +6,10 @@
 //! `dialects.rs`, `wire.rs`.
 #![expect(clippy::unwrap_used, reason = "a helper that fails has to fail its test")]
 
-mod accept;
-mod acls;
-mod agents;
-mod audit;
-mod authz;
-mod bad_input;
 mod basics;
-mod bulk;
-mod calls;
-mod changes;
 mod clients;
-mod dialects;
-mod events;
-mod explain;
-mod frameworks;
-mod fuzz;
-mod large;
-mod maintenance;
-mod matrix;
-mod process;
-mod reads;
-mod rules;
-mod safeguards;
+mod framing;
+mod operator;
 mod scheduler;
+mod security;
 mod support;
-mod tenure;
-mod wire;

@@ -46,7 +46,7 @@ use master::allocator::types::{
 use master::allocator::{Allocator, Settings};
 use resources::cluster::quota::Quota;
 
-use super::notation;
+use super::lines::notation;
 
 #[test]
 fn allocator() {

@@ -15,7 +15,7 @@ use master::allocator::agents::Given;
 use master::allocator::types::{AgentResources, Capabilities, FrameworkView, Standing};
 use master::allocator::{Allocation, Allocator, Settings};
 
-use super::notation;
+use super::lines::notation;
 
 const AGENTS: [&str; 3] = [
     "cpus:4;mem:1024;disk:100",

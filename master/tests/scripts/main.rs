@@ -6,24 +6,19 @@
 //! `reports.rs`, `compat.rs`, `damaged.rs`.
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
-mod agents;
 mod allocator;
 mod allocator_laws;
-mod arrivals;
+mod arrival_order;
 mod compat;
 #[path = "../../../proto/tests/wire/damage.rs"]
 mod damage;
 mod damaged;
+mod field_reports;
 mod leader;
 mod lines;
 mod machine;
-mod members;
 mod model;
-mod notation;
-mod reports;
-mod schedulers;
 mod state;
-mod tenure;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -16,7 +16,7 @@ use resources::types::time::Timestamp;
 use master::state::command::{Command, CommandKind, SourceAddr};
 use master::state::{AgentStatus, Moment, Response, State, codec};
 
-use super::notation::list;
+use super::lines::notation::list;
 
 #[derive(Debug, Clone)]
 enum Step {

@@ -36,8 +36,8 @@ use master::state::operations::dry_run::{Asked, DryRun, Together};
 use master::state::operations::explain::Explained;
 use master::state::{Effect, Moment, Rejection, Response, State, codec};
 
+use super::lines::schedulers::framework_id;
 use super::lines::{Line, command, members, registration};
-use super::schedulers::framework_id;
 
 #[test]
 fn state() {
@@ -120,9 +120,13 @@ impl Play {
             }
             "terms" => {
                 let agent = self.state.agent(&AgentId::parse(line.words[1]).unwrap());
-                return super::tenure::terms(agent.unwrap(), self.clock, self.state.level());
+                return super::lines::ownership::terms(
+                    agent.unwrap(),
+                    self.clock,
+                    self.state.level(),
+                );
             }
-            "servers" => return super::members::on_record(&self.state),
+            "servers" => return super::lines::members::on_record(&self.state),
             "help" => return self.help(),
             "frameworks" => return self.frameworks(),
             "tasks" => return self.tasks(&framework_id(line.words[1])),

@@ -10,8 +10,8 @@ use resources::types::id::{LogIndex, OperationId};
 use resources::types::time::Timestamp;
 
 use super::Broken;
-use crate::master::{Masters, Running};
-use crate::notes::Notes;
+use crate::nodes::master::{Masters, Running};
+use crate::observations::Notes;
 
 /// What was seen so far.
 #[derive(Default)]

@@ -9,9 +9,10 @@ use rand::Rng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use super::{LATENCY_MS, World};
-use crate::climate::Fault;
-use crate::master::Running;
-use crate::{agent, master, operator};
+use crate::clients::operator;
+use crate::fault_profile::Fault;
+use crate::nodes::master::Running;
+use crate::nodes::{agent, master};
 
 /// Latest arrival of what a late master says.
 const LATE: Duration = Duration::from_millis(600);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::Rng as _;
 
 use super::World;
-use crate::master;
+use crate::nodes::master;
 
 /// How long the leader is cut off: longer than an election takes.
 const PARTITION: Duration = Duration::from_millis(1_400);

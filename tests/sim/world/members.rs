@@ -10,8 +10,8 @@ use resources::types::id::MasterId;
 use serde_json::json;
 
 use super::World;
-use crate::master::{Running, name, peer_address, public_address};
-use crate::wire::{Ask, send};
+use crate::clients::http::{Ask, send};
+use crate::nodes::master::{Running, name, peer_address, public_address};
 
 /// How long an answer is waited for.
 const PATIENCE: Duration = Duration::from_secs(3);

@@ -6,7 +6,7 @@ use rand::Rng;
 
 use super::World;
 use crate::disk::SimDisk;
-use crate::{agent, master};
+use crate::nodes::{agent, master};
 
 /// The number of a master's machine; none for others.
 fn master_of(machine: &str) -> Option<u64> {

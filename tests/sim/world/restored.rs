@@ -8,7 +8,7 @@ use std::time::Duration;
 use resources::types::id::Seq;
 
 use super::World;
-use crate::agent;
+use crate::nodes::agent;
 
 type Image = BTreeMap<PathBuf, Vec<u8>>;
 

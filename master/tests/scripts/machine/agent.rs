@@ -3,7 +3,7 @@
 
 use master::state::OperationState;
 
-use super::asks::{Amounts, Ask, run};
+use super::requests::{Amounts, Ask, run};
 
 #[derive(Debug, Clone)]
 pub(super) struct Order {

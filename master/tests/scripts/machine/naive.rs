@@ -8,7 +8,7 @@ use proptest_state_machine::ReferenceStateMachine;
 use master::state::{OperationState, TransactionState};
 
 use super::agent::{AgentModel, Order, TaskStage};
-use super::asks::{Amounts, Ask, asks, run};
+use super::requests::{Amounts, Ask, asks, run};
 
 pub(super) const AGENTS: usize = 2;
 pub(super) const DECLARED: &str = "cpus:6;disk:60";

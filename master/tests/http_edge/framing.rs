@@ -1,0 +1,170 @@
+//! Answers byte by byte: some clients count chunks and records, or compare headers as a whole.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+
+use crate::operator::events;
+use crate::scheduler::{Stream, subscribe};
+use crate::support::calls::{form_body, reservation, reserved_cpus, send};
+use crate::support::{Agent, Cluster, client};
+
+const JSON: &str = "application/json";
+
+/// A connection for one request.
+struct Wire(BufReader<TcpStream>);
+
+impl Wire {
+    /// POSTs a body in two chunks, and wants the connection closed behind the answer.
+    async fn post(address: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Self {
+        let mut socket = TcpStream::connect(address).await.unwrap();
+        let more: String =
+            headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let head = format!(
+            "POST {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
+             Transfer-Encoding: chunked\r\n{more}\r\n"
+        );
+        socket.write_all(head.as_bytes()).await.unwrap();
+        let (first, second) = body.split_at(body.len() / 2);
+        for part in [first, second, b""] {
+            socket.write_all(format!("{:x}\r\n", part.len()).as_bytes()).await.unwrap();
+            socket.write_all(part).await.unwrap();
+            socket.write_all(b"\r\n").await.unwrap();
+        }
+        Self(BufReader::new(socket))
+    }
+
+    /// The head of the answer, in lower case.
+    async fn head(&mut self) -> String {
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            assert_ne!(self.0.read_line(&mut head).await.unwrap(), 0, "{head}");
+        }
+        head.to_ascii_lowercase()
+    }
+
+    /// The next chunk; the last one is empty.
+    async fn chunk(&mut self) -> String {
+        let mut length = String::new();
+        self.0.read_line(&mut length).await.unwrap();
+        let length = usize::from_str_radix(length.trim_end(), 16).unwrap();
+        let mut chunk = vec![0; length + 2];
+        self.0.read_exact(&mut chunk).await.unwrap();
+        String::from_utf8(chunk).unwrap().strip_suffix("\r\n").unwrap().to_owned()
+    }
+
+    /// The next chunk, which must be one record.
+    async fn record(&mut self) -> Value {
+        let chunk = self.chunk().await;
+        let (length, record) = chunk.split_once('\n').unwrap();
+        assert_eq!(length.parse(), Ok(record.len()), "{chunk}");
+        assert!(record.is_ascii() && !record.contains('\n'), "{record}");
+        serde_json::from_str(record).unwrap()
+    }
+}
+
+/// SUBSCRIBE of both APIs; their streams must not differ.
+fn subscriptions() -> [(&'static str, String); 2] {
+    let framework = subscribe(&json!({"name": "nü"})).to_string();
+    [("/api/v1/scheduler", framework), ("/api/v1", json!({"type": "SUBSCRIBE"}).to_string())]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_record_is_one_chunk() {
+    let cluster = Cluster::start(1, 1, &["--allocation-interval=20ms"]).await;
+    let leader = cluster.leader().await;
+    let mut streams = Vec::new();
+    for (path, body) in subscriptions() {
+        let mut wire = Wire::post(&leader, path, &[("Content-Type", JSON)], body.as_bytes()).await;
+        let head = wire.head().await;
+        assert!(head.starts_with("http/1.1 200"), "{head}");
+        for header in ["transfer-encoding: chunked", "content-type: application/json"] {
+            assert!(head.contains(&format!("\r\n{header}\r\n")), "{head}");
+        }
+        let subscribed = wire.record().await;
+        assert_eq!(subscribed["type"], "SUBSCRIBED");
+        assert_eq!(subscribed["subscribed"]["heartbeat_interval_seconds"], 15.0);
+        assert_eq!(wire.record().await, json!({"type": "HEARTBEAT"}), "at once");
+        streams.push(wire);
+    }
+    let _agent = Agent::register(&leader, "a1", "cpus:4;mem:64").await;
+    for (wire, kind) in streams.iter_mut().zip(["OFFERS", "AGENT_ADDED"]) {
+        assert_eq!(wire.record().await["type"], kind);
+    }
+}
+
+/// Events that happen together are printed together, for all who read them in the same way.
+#[tokio::test(flavor = "multi_thread")]
+async fn many_events_at_once_are_a_chunk_each_and_none_for_who_knows_no_chunks() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:8").await;
+    let (path, body) = ("/api/v1?holdfast_events=true&after=now", r#"{"type":"SUBSCRIBE"}"#);
+    let mut wire = Wire::post(&leader, path, &[("Content-Type", JSON)], body.as_bytes()).await;
+    wire.head().await;
+    let old = client().post(format!("http://{leader}{path}")).version(reqwest::Version::HTTP_10);
+    let mut old = Stream::of(old.header("Content-Type", JSON).body(body)).await;
+
+    let reserve = json!({"agent_id": {"value": agent.id.as_str()}, "type": "RESERVE",
+        "reserve": {"resources": [reserved_cpus("ads", 0.01)]}});
+    let url = format!("http://{leader}/api/v1/transaction");
+    let all = json!({"operations": vec![reserve; 200]});
+    assert_eq!(send(client().post(url).json(&all)).await.status, 202);
+    let kinds = ["OPERATION_UPDATED", "RESERVATION_UPDATED"];
+    let mut places = BTreeSet::new();
+    while places.len() < 600 {
+        let event = wire.record().await;
+        if kinds.iter().any(|kind| event["type"] == *kind) {
+            assert_eq!(events::next(&mut old, &kinds).await, event);
+            assert!(places.insert(event["place"].to_string()), "twice: {event}");
+        }
+    }
+}
+
+/// Clients that wait for nothing but the end of their stream learn of the next leader by it.
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_of_a_deposed_leader_end_cleanly() {
+    let cluster = Cluster::start(3, 3, &[]).await;
+    let leader = cluster.leader().await;
+    let mut streams = Vec::new();
+    for (path, body) in subscriptions() {
+        let mut wire = Wire::post(&leader, path, &[("Content-Type", JSON)], body.as_bytes()).await;
+        wire.head().await;
+        assert_eq!(wire.record().await["type"], "SUBSCRIBED");
+        streams.push(wire);
+    }
+    let url = format!("http://{leader}/api/v1/servers/transfer-leader");
+    assert_eq!(send(client().post(url).json(&json!({}))).await.status, 200);
+    for mut wire in streams {
+        while !wire.chunk().await.is_empty() {}
+        assert_eq!(wire.0.read(&mut [0]).await.unwrap(), 0, "the connection is closed");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bodies_may_come_in_chunks_and_202_has_none() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:4").await;
+    let mut stream = Stream::open(&leader, &subscribe(&json!({}))).await;
+    let id = stream.subscribed().await;
+    let stream_id = stream.stream_id.clone().unwrap();
+    let revive = json!({"type": "REVIVE", "framework_id": {"value": id}}).to_string();
+    let resources = json!([reserved_cpus("ads", 1.0)]).to_string();
+    let form = form_body(&[("slaveId", agent.id.as_str()), ("resources", &resources)]);
+    let operator = reservation(&agent, 1.0).to_string();
+    for (path, kind, stream_id, body) in [
+        ("/api/v1/scheduler", JSON, stream_id.as_str(), revive),
+        ("/api/v1?_timestamp=1", JSON, "", operator),
+        ("/master/reserve", "application/x-www-form-urlencoded", "", form),
+    ] {
+        let mut headers = vec![("Content-Type", kind)];
+        headers.extend((!stream_id.is_empty()).then_some(("mesos-stream-id", stream_id)));
+        let head = Wire::post(&leader, path, &headers, body.as_bytes()).await.head().await;
+        assert!(head.starts_with("http/1.1 202"), "{path}: {head}");
+        assert!(head.contains("\r\ncontent-length: 0\r\n"), "{path}: {head}");
+        assert!(!head.contains("content-type"), "{path}: {head}");
+    }
+}

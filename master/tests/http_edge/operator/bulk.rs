@@ -1,0 +1,319 @@
+//! `OperatorService.Execute`: the same calls as over HTTP, many on one stream. Every refusal is
+//! that of its HTTP sister, and a stream that must end has answered everything before.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use prost::Message as _;
+use proto::holdfast::operator::answer::Outcome;
+use proto::holdfast::operator::call::What;
+use proto::holdfast::operator::operator_service_client::OperatorServiceClient;
+use proto::holdfast::operator::{
+    Call, ExecuteRequest, ExecuteResponse, Operation, Refused, Transaction,
+};
+use proto::mesos::v1::offer;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status, Streaming};
+
+use crate::security::audit::noted;
+use crate::security::authz::{guarded, guarded_with};
+use crate::support::calls::{call, reservation, reserved_cpus, send};
+use crate::support::{Agent, Cluster, client, json, until};
+
+/// An open stream.
+struct Bulk {
+    requests: mpsc::Sender<ExecuteRequest>,
+    answers: Streaming<ExecuteResponse>,
+}
+
+impl Bulk {
+    async fn open(address: &str) -> Self {
+        Self::try_open(address, None).await.unwrap()
+    }
+
+    async fn try_open(address: &str, principal: Option<&str>) -> Result<Self, Status> {
+        let client = OperatorServiceClient::connect(format!("http://{address}")).await;
+        let (requests, outbound) = mpsc::channel(64);
+        let mut request = tonic::Request::new(ReceiverStream::new(outbound));
+        if let Some(name) = principal {
+            let basic = format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{name}")));
+            request.metadata_mut().insert("authorization", basic.parse().unwrap());
+        }
+        let answers = client.unwrap().execute(request).await?.into_inner();
+        Ok(Self { requests, answers })
+    }
+
+    /// Sends calls under tags from 1, and gives their outcomes by tag.
+    async fn execute(&mut self, calls: Vec<Call>) -> BTreeMap<u64, Outcome> {
+        let count = calls.len();
+        let tagged = (1..).zip(calls).map(|(tag, call)| Call { tag, ..call });
+        self.requests.send(ExecuteRequest { calls: tagged.collect() }).await.unwrap();
+        self.outcomes(count).await
+    }
+
+    async fn outcomes(&mut self, count: usize) -> BTreeMap<u64, Outcome> {
+        let mut outcomes = BTreeMap::new();
+        while outcomes.len() < count {
+            let response = self.answers.message().await.unwrap().expect("the stream goes on");
+            for answer in response.answers {
+                let before = outcomes.insert(answer.tag, answer.outcome.unwrap());
+                assert_eq!(before, None, "tag {} is answered once", answer.tag);
+            }
+        }
+        outcomes
+    }
+
+    async fn one(&mut self, call: Call) -> Outcome {
+        self.execute(vec![call]).await.remove(&1).unwrap()
+    }
+}
+
+fn member(agent_id: &str, operation: &Value) -> Operation {
+    let text = operation.to_string();
+    let wire: offer::Operation = proto::json::decode(text.as_bytes()).unwrap();
+    Operation { agent_id: agent_id.to_owned(), operation: wire.encode_to_vec().into() }
+}
+
+fn reserve(agent_id: &str, cpus: f64) -> Operation {
+    let resources = [reserved_cpus("ads", cpus)];
+    member(agent_id, &json!({"type": "RESERVE", "reserve": {"resources": resources}}))
+}
+
+fn single(operation: Operation) -> Call {
+    Call { what: Some(What::Operation(operation)), ..Call::default() }
+}
+
+fn together(operations: Vec<Operation>) -> Call {
+    Call { what: Some(What::Transaction(Transaction { operations })), ..Call::default() }
+}
+
+fn refused(outcome: Outcome) -> Refused {
+    match outcome {
+        Outcome::Refused(refused) => refused,
+        other => panic!("not refused: {other:?}"),
+    }
+}
+
+fn operation_id(outcome: &Outcome) -> &str {
+    match outcome {
+        Outcome::Accepted(accepted) => &accepted.operation_id,
+        other => panic!("not accepted: {other:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_and_refusals_are_those_of_http() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:8").await;
+    let id = agent.id.as_str();
+    let mut bulk = Bulk::open(&leader).await;
+
+    let keyed = Call { idempotency_key: Some("k".into()), ..single(reserve(id, 1.0)) };
+    let first = bulk.one(keyed.clone()).await;
+    let name = operation_id(&first).to_owned();
+    let record = json(&leader, &format!("/api/v1/operations/{name}")).await.unwrap();
+    assert_eq!(record["agent_id"], id);
+    // A key is one name by either way.
+    assert_eq!(operation_id(&bulk.one(keyed.clone()).await), name);
+    let url = format!("http://{leader}/api/v1");
+    let body = reservation(&agent, 1.0);
+    let again = send(client().post(url).header("idempotency-key", "k").json(&body)).await;
+    assert_eq!((again.status, again.header("holdfast-operation-id")), (202, Some(&*name)));
+    let reused = Call { what: single(reserve(id, 2.0)).what, ..keyed };
+    assert_eq!(refused(bulk.one(reused).await).status, 422);
+
+    // The same words as over HTTP, and every number.
+    let no = refused(bulk.one(single(reserve(id, 100.0))).await);
+    let url = format!("http://{leader}/api/v1");
+    let body = reservation(&agent, 100.0);
+    let sister = send(client().post(url).header("holdfast-errors", "json").json(&body)).await;
+    let report = sister.json();
+    assert_eq!((no.status, sister.status), (409, 409));
+    assert_eq!(no.code, report["code"]);
+    assert_eq!(no.message, report["message"]);
+    assert_eq!(no.hint, report["hint"]);
+    assert_eq!(json!(no.wanted), report["wanted"]);
+    assert_eq!(json!(no.available), report["available"]);
+    assert_eq!(no.agent_id.as_deref(), report["agent_id"].as_str());
+
+    let lacking = Operation { agent_id: id.to_owned(), operation: vec![8, 2, 26, 2, 10, 0].into() };
+    let versions = |version: u64| [(id.to_owned(), version)].into();
+    for (call, status, text) in [
+        (Call::default(), 400, "'operation' or 'transaction'"),
+        (single(reserve("nobody-S9", 1.0)), 400, "No agent found with specified ID"),
+        (single(reserve(id, -1.0)), 400, "scalar -1 is negative"),
+        (single(lacking), 400, "reserve.resources[0].name"),
+        (together(Vec::new()), 400, "1 to 1024 operations"),
+        (Call { idempotency_key: Some(String::new()), ..single(reserve(id, 1.0)) }, 400, "idem"),
+        (Call { if_versions: versions(1), ..single(reserve(id, 1.0)) }, 412, "version"),
+    ] {
+        let no = refused(bulk.one(call).await);
+        assert_eq!(no.status, status, "{text}: {}", no.message);
+        assert!(no.message.contains(text), "{text}: {}", no.message);
+    }
+}
+
+/// All or none, and the refusal names the place; a dry run writes nothing.
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_and_dry_runs() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:8").await;
+    let id = agent.id.as_str();
+    let mut bulk = Bulk::open(&leader).await;
+    let no = refused(bulk.one(together(vec![reserve(id, 1.0), reserve(id, 100.0)])).await);
+    assert_eq!((no.status, no.index), (409, Some(1)));
+    let Outcome::Transaction(all) =
+        bulk.one(together(vec![reserve(id, 1.0), reserve(id, 2.0)])).await
+    else {
+        panic!("not accepted")
+    };
+    assert_eq!((all.operation_ids.len(), all.resource_versions.len()), (2, 1));
+    let slaves = json(&leader, "/slaves").await.unwrap();
+    assert_eq!(slaves["slaves"][0]["reserved_resources"]["ads"]["cpus"], 3.0);
+
+    let tried = Call { dry_run: true, ..single(reserve(id, 5.0)) };
+    let Outcome::DryRun(text) = bulk.one(tried).await else { panic!("not a dry run") };
+    let tried: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!((&tried["dry_run"], &tried["would_be_accepted"]), (&json!(true), &json!(true)));
+    let slaves = json(&leader, "/slaves").await.unwrap();
+    assert_eq!(slaves["slaves"][0]["reserved_resources"]["ads"]["cpus"], 3.0);
+}
+
+/// An answer that waits for the agent's disk holds no other one up.
+#[tokio::test(flavor = "multi_thread")]
+async fn waits_for_agents() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:8").await;
+    let id = agent.id.as_str();
+    let mut bulk = Bulk::open(&leader).await;
+    agent.obey.send(false).unwrap();
+    let waiting = |ms| Call { wait_checkpointed_ms: Some(ms), ..single(reserve(id, 1.0)) };
+    let no = refused(bulk.one(waiting(1)).await);
+    assert_eq!(no.status, 504);
+    assert!(no.operation_id.is_some(), "it is committed: {no:?}");
+
+    let calls =
+        vec![Call { tag: 1, ..waiting(60_000) }, Call { tag: 2, ..single(reserve(id, 1.0)) }];
+    bulk.requests.send(ExecuteRequest { calls }).await.unwrap();
+    let early = bulk.outcomes(1).await;
+    assert!(early.contains_key(&2), "{early:?}");
+    agent.obey.send(true).unwrap();
+    let late = bulk.outcomes(1).await;
+    operation_id(&late[&1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn permissions_are_asked_for_each_call() {
+    let (_cluster, leader, agent) = guarded().await;
+    for principal in [None, Some("nobody")] {
+        let status = Bulk::try_open(&leader, principal).await.err().unwrap();
+        assert_eq!(status.code(), Code::Unauthenticated, "{principal:?}");
+    }
+    let id = agent.id.as_str();
+    let mut other = Bulk::try_open(&leader, Some("other")).await.unwrap();
+    let mut resource = reserved_cpus("ads", 1.0);
+    resource["reservations"][0]["principal"] = json!("other");
+    let own = member(id, &json!({"type": "RESERVE", "reserve": {"resources": [resource]}}));
+    let tried = Call { dry_run: true, ..single(own.clone()) };
+    let (one, all) = (single(own.clone()), together(vec![own]));
+    for (tag, outcome) in other.execute(vec![one, tried, all]).await {
+        let no = refused(outcome);
+        assert_eq!((no.status, no.available.len()), (403, 0), "call {tag}: {}", no.message);
+    }
+    let mut ops = Bulk::try_open(&leader, Some("ops")).await.unwrap();
+    operation_id(&ops.one(single(reserve(id, 1.0))).await);
+}
+
+/// Far more calls than may be under way: each is answered once, and none is lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_under_way_is_bounded() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:64").await;
+    let mut bulk = Bulk::open(&leader).await;
+    let call = |tag| Call { tag, ..single(reserve(agent.id.as_str(), 0.01)) };
+    for message in 0..5 {
+        let calls = (1..=1000).map(|n| call(message * 1000 + n)).collect();
+        bulk.requests.send(ExecuteRequest { calls }).await.unwrap();
+    }
+    let outcomes = bulk.outcomes(5000).await;
+    // At most 4,096 orders of an agent wait for it; whoever is over that may come again.
+    let accepted = outcomes.values().filter(|o| matches!(o, Outcome::Accepted(_))).count();
+    for outcome in outcomes.into_values() {
+        if let Outcome::Refused(no) = outcome {
+            assert_eq!(no.status, 503, "{}", no.message);
+        }
+    }
+    let slaves = json(&leader, "/slaves").await.unwrap();
+    let held = slaves["slaves"][0]["reserved_resources"]["ads"]["cpus"].as_f64().unwrap();
+    assert_eq!(format!("{held:.2}"), format!("{}.{:02}", accepted / 100, accepted % 100));
+
+    let calls = (1..=1025).map(call).collect();
+    bulk.requests.send(ExecuteRequest { calls }).await.unwrap();
+    let status = bulk.answers.message().await.unwrap_err();
+    assert_eq!(status.code(), Code::InvalidArgument, "{status}");
+}
+
+/// A client that has said all gets its answers and then the end.
+#[tokio::test(flavor = "multi_thread")]
+async fn ends_with_its_client() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:8").await;
+    let Bulk { requests, mut answers } = Bulk::open(&leader).await;
+    let calls = vec![Call { tag: 7, ..single(reserve(agent.id.as_str(), 1.0)) }];
+    requests.send(ExecuteRequest { calls }).await.unwrap();
+    drop(requests);
+    let response = answers.message().await.unwrap().unwrap();
+    assert_eq!(response.answers[0].tag, 7);
+    assert_eq!(answers.message().await.unwrap(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_leader_ends_the_stream_with_the_address() {
+    let cluster = Cluster::start(3, 3, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:8").await;
+    let follower = cluster.addresses.iter().find(|address| **address != leader).unwrap();
+    until("the follower knows the leader", async || {
+        let server = json(follower, "/api/v1/server").await.unwrap();
+        server["leader"]["advertise"] == leader.as_str()
+    })
+    .await;
+    let status = Bulk::try_open(follower, None).await.err().unwrap();
+    let address = |status: &Status| {
+        status.metadata().get("holdfast-leader").unwrap().to_str().unwrap().to_owned()
+    };
+    assert_eq!((status.code(), address(&status)), (Code::Unavailable, leader.clone()));
+
+    let mut bulk = Bulk::open(&leader).await;
+    operation_id(&bulk.one(single(reserve(agent.id.as_str(), 1.0))).await);
+    let url = format!("http://{leader}/api/v1/servers/transfer-leader");
+    assert_eq!(send(client().post(url).json(&json!({}))).await.status, 200);
+    let status = bulk.answers.message().await.unwrap_err();
+    assert_eq!(status.code(), Code::Unavailable);
+    let next = address(&status);
+    assert_ne!(next, leader);
+    until("the next leader serves", async || json(&next, "/slaves").await.is_some()).await;
+    let mut bulk = Bulk::open(&next).await;
+    operation_id(&bulk.one(single(reserve(agent.id.as_str(), 1.0))).await);
+    assert_eq!(call(&next, "", &reservation(&agent, 1.0)).await.status, 202);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refusals_and_dry_runs_are_in_the_trail() {
+    let (_cluster, leader, agent) = guarded_with(&["--audit-trail-mb=8"]).await;
+    assert!(Bulk::try_open(&leader, Some("nobody")).await.is_err());
+    let mut bulk = Bulk::try_open(&leader, Some("ops")).await.unwrap();
+    bulk.one(Call { dry_run: true, ..single(reserve(agent.id.as_str(), 1.0)) }).await;
+    refused(bulk.one(together(vec![reserve(agent.id.as_str(), 1_000.0)])).await);
+    noted(&leader, "OperatorService.Execute", "refused").await;
+    assert_eq!(noted(&leader, "RESERVE", "tried").await["principal"], "ops");
+    assert_eq!(noted(&leader, "TRANSACTION", "refused").await["agent_id"], agent.id.as_str());
+}

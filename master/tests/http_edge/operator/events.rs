@@ -1,0 +1,199 @@
+//! SUBSCRIBE of the operator API: the state, what changes it, and who hears of it.
+
+use proto::mesos::v1::master::Event;
+use serde_json::{Value, json};
+
+use crate::scheduler::{self, Stream};
+use crate::support::calls::{Answer, call, reservation, reserved_cpus, send};
+use crate::support::{Agent, Cluster, client, get};
+
+pub(crate) fn request(address: &str, query: &str) -> reqwest::RequestBuilder {
+    client().post(format!("http://{address}/api/v1{query}")).json(&json!({"type": "SUBSCRIBE"}))
+}
+
+/// The next event of these kinds; others are passed over.
+pub(crate) async fn next(stream: &mut Stream, kinds: &[&str]) -> Value {
+    loop {
+        let event = stream.event().await.expect("the stream goes on");
+        let kind = event["type"].as_str().unwrap();
+        assert!(event[kind.to_lowercase()].is_object() || kind == "HEARTBEAT", "{event}");
+        if kinds.contains(&kind) {
+            return event;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscriber_hears_the_state_and_what_changes_it() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let first = Agent::register(&leader, "a1", "cpus:8").await;
+    let mut stream = Stream::of(request(&leader, "")).await;
+    assert_eq!(stream.stream_id, None, "only frameworks name their stream");
+    let subscribed = stream.event().await.unwrap();
+    assert_eq!(subscribed["type"], "SUBSCRIBED");
+    let subscribed = &subscribed["subscribed"];
+    assert_eq!(subscribed["heartbeat_interval_seconds"], 15.0);
+    let state = &subscribed["get_state"];
+    let agents = state["get_agents"]["agents"].as_array().unwrap();
+    assert_eq!(agents.len(), 1);
+    assert_eq!(agents[0]["agent_info"]["id"]["value"], first.id.as_str());
+    assert_eq!(state["get_tasks"]["tasks"], json!([]));
+    assert_eq!(stream.event().await.unwrap(), json!({"type": "HEARTBEAT"}), "at once");
+
+    let second = Agent::register(&leader, "a2", "cpus:2").await;
+    let added = &stream.event().await.unwrap()["agent_added"]["agent"];
+    assert_eq!(added["agent_info"]["id"]["value"], second.id.as_str());
+    assert_eq!((&added["active"], &added["agent_info"]["hostname"]), (&json!(true), &json!("a2")));
+
+    // Reservations are no events of Mesos.
+    assert_eq!(call(&leader, "", &reservation(&first, 1.0)).await.status, 202);
+    let info = json!({"failover_timeout": 0});
+    let mut framework = Stream::open(&leader, &scheduler::subscribe(&info)).await;
+    let id = framework.subscribed().await;
+    let added = &stream.event().await.unwrap()["framework_added"]["framework"];
+    assert_eq!(added["framework_info"]["id"]["value"], id.as_str());
+    assert_eq!((&added["connected"], &added["active"]), (&json!(true), &json!(true)));
+
+    let id = json!({"value": second.id.as_str()});
+    let gone = json!({"type": "MARK_AGENT_GONE", "mark_agent_gone": {"agent_id": id}});
+    assert_eq!(call(&leader, "", &gone).await.status, 200);
+    let removed = next(&mut stream, &["AGENT_REMOVED"]).await;
+    assert_eq!(removed["agent_removed"]["agent_id"], id);
+    let teardown =
+        json!({"type": "TEARDOWN", "teardown": {"framework_id": added["framework_info"]["id"]}});
+    assert_eq!(call(&leader, "", &teardown).await.status, 200);
+    let removed = next(&mut stream, &["FRAMEWORK_REMOVED"]).await;
+    let info = &removed["framework_removed"]["framework_info"];
+    assert_eq!(info["id"], added["framework_info"]["id"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_goes_on_from_any_place() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:8").await;
+    let full = "?holdfast_events=true";
+    let mut stream = Stream::of(request(&leader, full)).await;
+    let subscribed = stream.event().await.unwrap();
+    let begin = subscribed["place"].as_str().unwrap().to_owned();
+    assert_eq!(stream.event().await.unwrap()["type"], "HEARTBEAT");
+    assert_eq!(call(&leader, "?wait=checkpointed", &reservation(&agent, 1.0)).await.status, 202);
+    let limit = json!({"type": "UPDATE_QUOTA", "update_quota": {"force": true,
+        "quota_configs": [{"role": "ads", "limits": {"cpus": {"value": 4}}}]}});
+    assert_eq!(call(&leader, "", &limit).await.status, 200);
+
+    let mut events = Vec::new();
+    while events.last().is_none_or(|last: &Value| last["type"] != "QUOTA_UPDATED") {
+        events.push(stream.event().await.unwrap());
+    }
+    let kinds: Vec<&str> = events.iter().map(|event| event["type"].as_str().unwrap()).collect();
+    let expected = ["OPERATION_UPDATED", "RESERVATION_UPDATED", "OPERATION_UPDATED"];
+    assert_eq!(kinds, [&expected[..], &["QUOTA_UPDATED"]].concat());
+    let state = |event: &Value| {
+        event["operation_updated"]["operation"]["latest_status"]["state"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    assert_eq!(state(&events[0]), "OPERATION_PENDING");
+    assert_eq!(state(&events[2]), "OPERATION_FINISHED");
+    let reserved = &events[1]["reservation_updated"];
+    assert_eq!(reserved["agent_id"]["value"], agent.id.as_str());
+    assert_eq!(reserved["removed"][0]["scalar"]["value"], 1.0);
+    assert_eq!(reserved["added"][0]["reservations"][0]["role"], "ads");
+    let quota = &events[3]["quota_updated"];
+    assert_eq!(quota["config"]["limits"]["cpus"]["value"], 4.0);
+
+    // From the beginning, and from behind each event: what is left comes once more, and the same.
+    let places = events.iter().map(|event| event["place"].as_str().unwrap().to_owned());
+    for (told, place) in std::iter::once(begin).chain(places).take(events.len()).enumerate() {
+        let query = format!("{full}&after={place}");
+        let mut again = Stream::of(request(&leader, &query)).await;
+        let subscribed = again.event().await.unwrap();
+        assert_eq!(subscribed["place"], place.as_str());
+        assert!(subscribed["subscribed"]["get_state"].is_null(), "the client has it");
+        for event in &events[told..] {
+            assert_eq!(next(&mut again, &kinds).await, *event, "after {place}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_cannot_be_continued_says_so() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let ask = async |query: &str| -> Answer { send(request(&leader, query)).await };
+    for (query, status, text) in [
+        ("?holdfast_events=true&after=999999", 410, "subscribe without 'after'"),
+        ("?holdfast_events=true&after=x", 400, "Malformed 'after'"),
+        ("?holdfast_events=maybe", 400, "Expecting 'holdfast_events'"),
+        ("?after=3", 400, "holdfast_events=true"),
+    ] {
+        let answer = ask(query).await;
+        assert_eq!(answer.status, status, "{query}: {}", answer.text);
+        assert!(answer.text.contains(text), "{query}: {}", answer.text);
+    }
+    let refused = send(request(&leader, "").header("Accept", "text/html")).await;
+    assert_eq!(refused.status, 406);
+    assert_eq!(get(&leader, "/api/v1").await.unwrap().0, 405);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_speaks_protobuf() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let binary = "application/x-protobuf";
+    let mut response = request(&leader, "").header("Accept", binary).send().await.unwrap();
+    assert_eq!(response.headers()["content-type"], binary);
+    let mut decoder = proto::recordio::Decoder::new(1 << 20);
+    let mut events: Vec<Event> = Vec::new();
+    while events.len() < 2 {
+        let bytes = response.chunk().await.unwrap().expect("a stream");
+        let records = decoder.push(&bytes).unwrap();
+        events.extend(records.iter().map(|record| proto::json::decode_binary(record).unwrap()));
+    }
+    assert!(events[0].subscribed.as_ref().unwrap().get_state.is_some());
+    assert_eq!(events[1].r#type, Some(9), "a heartbeat");
+}
+
+/// A reader hears nothing of roles that are not for them to see.
+#[tokio::test(flavor = "multi_thread")]
+async fn rights_decide_what_is_heard() {
+    let acls = r#"--acls={"view_roles": [
+        {"principals": {"type": "ANY"}, "roles": {"values": ["ads"]}},
+        {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}]}"#;
+    let cluster = Cluster::start(1, 1, &[acls]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:8").await;
+    let mut stream = Stream::of(request(&leader, "?holdfast_events=true")).await;
+    for role in ["secret", "ads"] {
+        let reserve = json!({"type": "RESERVE_RESOURCES", "reserve_resources": {
+            "agent_id": {"value": agent.id.as_str()}, "resources": [reserved_cpus(role, 1.0)]}});
+        assert_eq!(call(&leader, "", &reserve).await.status, 202);
+    }
+    let event = next(&mut stream, &["RESERVATION_UPDATED"]).await;
+    assert!(!event.to_string().contains("secret"), "{event}");
+}
+
+/// One more than may listen, and the oldest has to go.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_oldest_subscriber_makes_room() {
+    let flag = "--max-operator-event-stream-subscribers=2";
+    let cluster = Cluster::start(1, 1, &[flag]).await;
+    let leader = cluster.leader().await;
+    let mut streams = Vec::new();
+    for _ in 0..3 {
+        let mut stream = Stream::of(request(&leader, "")).await;
+        assert_eq!(stream.event().await.unwrap()["type"], "SUBSCRIBED");
+        streams.push(stream);
+    }
+    let mut oldest = streams.remove(0);
+    while let Some(event) = oldest.event().await {
+        assert_eq!(event["type"], "HEARTBEAT");
+    }
+    let _agent = Agent::register(&leader, "a1", "cpus:8").await;
+    for stream in &mut streams {
+        next(stream, &["AGENT_ADDED"]).await;
+    }
+}

@@ -1,0 +1,96 @@
+//! SAFEGUARD_VOLUMES as operators call it: volumes that nobody destroys, and volumes that are
+//! destroyed later.
+
+use serde_json::{Value, json};
+
+use crate::operator::events;
+use crate::scheduler::{Stream, subscribe};
+use crate::support::calls::{Answer, call, volume};
+use crate::support::{Agent, Cluster, json, until};
+
+struct Volumes {
+    leader: String,
+    agent: Agent,
+}
+
+impl Volumes {
+    async fn ask(&self, change: &str, grace_ms: Option<u64>) -> Answer {
+        let mut asked = json!({"agent_id": {"value": self.agent.id.as_str()},
+            "volumes": [volume("ads", "v1", 50.0)], "change": change});
+        if let Some(ms) = grace_ms {
+            asked["grace_period"] = json!({"nanoseconds": ms * 1_000_000});
+        }
+        let asked = json!({"type": "SAFEGUARD_VOLUMES", "safeguard_volumes": asked});
+        call(&self.leader, "", &asked).await
+    }
+
+    async fn operate(&self, kind: &str) -> Answer {
+        let asked = json!({"agent_id": {"value": self.agent.id.as_str()},
+            "volumes": [volume("ads", "v1", 50.0)]});
+        let asked = json!({"type": kind, kind.to_lowercase(): asked});
+        call(&self.leader, "?wait=checkpointed", &asked).await
+    }
+
+    async fn listed(&self) -> Vec<Value> {
+        json(&self.leader, "/api/v1/volumes").await.unwrap().as_array().unwrap().clone()
+    }
+}
+
+/// Waits for such an event.
+async fn hear(stream: &mut Stream, is_it: impl Fn(&Value) -> bool) {
+    while !is_it(&stream.event().await.expect("an event")) {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn volumes_are_protected_and_thrown_away() {
+    // A volume alone is worth an offer.
+    let flags = ["--allocation-interval=20ms", "--min-allocatable-resources=cpus:0.01|disk:1"];
+    let cluster = Cluster::start(1, 1, &flags).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:4;disk(ads):100").await;
+    let volumes = Volumes { leader, agent };
+    assert_eq!(volumes.ask("PROTECT", None).await.status, 400, "there is none");
+    assert_eq!(volumes.operate("CREATE_VOLUMES").await.status, 202);
+    for (change, grace) in
+        [("TRASH", None), ("TRASH", Some(0)), ("PROTECT", Some(1)), ("UNKNOWN", None)]
+    {
+        assert_eq!(volumes.ask(change, grace).await.status, 400, "{change} {grace:?}");
+    }
+
+    let request = events::request(&volumes.leader, "?holdfast_events=true");
+    let mut told = Stream::of(request).await;
+    let answer = volumes.ask("PROTECT", None).await;
+    assert_eq!((answer.status, answer.header("content-type")), (200, None));
+    assert_eq!(volumes.listed().await[0]["protected"], true);
+    for answer in [volumes.operate("DESTROY_VOLUMES").await, volumes.ask("TRASH", Some(1)).await] {
+        assert_eq!(answer.status, 409);
+        assert!(answer.text.contains("protected"), "{}", answer.text);
+    }
+    assert_eq!(volumes.ask("UNPROTECT", None).await.status, 200);
+
+    // What is in the trash is offered to nobody, and offered again when it is restored.
+    let mut stream = Stream::open(&volumes.leader, &subscribe(&json!({}))).await;
+    let framework_id = stream.subscribed().await;
+    let has_volume = |event: &Value| event.to_string().contains("\"v1\"");
+    hear(&mut stream, has_volume).await;
+    assert_eq!(volumes.ask("TRASH", Some(3_600_000)).await.status, 200);
+    hear(&mut stream, |event| event["type"] == "RESCIND").await;
+    assert!(volumes.listed().await[0]["restorable_for"].as_f64().unwrap() > 3_000.0);
+    let why = json!({"type": "EXPLAIN", "explain": {"framework_id": {"value": framework_id}}});
+    until("the trash is named", async || {
+        call(&volumes.leader, "", &why).await.text.contains("\"the trash with disk(")
+    })
+    .await;
+    assert_eq!(volumes.ask("RESTORE", None).await.status, 200);
+    assert_eq!(volumes.listed().await[0]["restorable_for"], Value::Null);
+    hear(&mut stream, has_volume).await;
+
+    // Its time is over: the agent destroys it, and the disk is reserved as before.
+    assert_eq!(volumes.ask("TRASH", Some(1)).await.status, 200);
+    until("it is destroyed", async || volumes.listed().await.is_empty()).await;
+    for change in ["PROTECT", "UNPROTECT", "TRASH", "RESTORE", "TRASH"] {
+        let event = events::next(&mut told, &["VOLUMES_SAFEGUARDED"]).await;
+        assert_eq!(event["volumes_safeguarded"]["change"], change);
+        assert!(has_volume(&event));
+    }
+}

@@ -1,0 +1,154 @@
+//! The trail of requests: allowed, refused and dry ones, in order, and whole.
+
+use serde_json::{Value, json};
+
+use crate::security::authz::guarded_with;
+use crate::support::calls::{call, reservation, reserved_cpus, send};
+use crate::support::{Cluster, client, json, until_some};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_request_is_on_record_with_what_came_of_it() {
+    let (_cluster, leader, agent) = guarded_with(&["--audit-trail-mb=8"]).await;
+    let post = |query: &str, call: &Value| {
+        client().post(format!("http://{leader}/api/v1{query}")).json(call)
+    };
+    let by = |name: &'static str, request: reqwest::RequestBuilder| {
+        send(request.basic_auth(name, Some(name)))
+    };
+    let reserve = reservation(&agent, 2.0);
+    let accepted = by("ops", post("", &reserve)).await;
+    assert_eq!(accepted.status, 202, "{}", accepted.text);
+    let operation_id = accepted.header("holdfast-operation-id").unwrap().to_owned();
+    let theirs: Value =
+        serde_json::from_str(&reserve.to_string().replace("\"ops\"", "\"denied\"")).unwrap();
+    for _ in 0..3 {
+        assert_eq!(by("denied", post("", &theirs)).await.status, 403);
+    }
+    assert_eq!(by("ops", post("", &theirs).header("idempotency-key", "k")).await.status, 400);
+    assert_eq!(send(post("", &reserve)).await.status, 401);
+    assert_eq!(by("ops", post("?dry_run=%74rue", &reserve)).await.status, 200);
+
+    let trail = until_some("the refusals on record", async || {
+        let trail = json(&leader, "/api/v1/audit?limit=100").await?;
+        let of = |outcome: &str| {
+            let entries = trail.as_array().unwrap().iter();
+            entries.filter(|entry| entry["outcome"] == outcome).cloned().collect::<Vec<_>>()
+        };
+        let (refused, tried) = (of("refused"), of("tried"));
+        let count = |of: &[Value]| of.iter().map(|e| e["times"].as_u64().unwrap()).sum::<u64>();
+        (count(&refused) == 5 && count(&tried) == 1).then_some((of("accepted"), refused, tried))
+    });
+    let (allowed, refused, tried) = trail.await;
+    let reserved = allowed.iter().find(|entry| entry["call"] == "RESERVE").unwrap();
+    assert_eq!(reserved["principal"], "ops");
+    assert_eq!(reserved["agent_id"], agent.id.as_str());
+    assert_eq!(reserved["operation_ids"], json!([operation_id]));
+    assert!(reserved["source"].as_str().unwrap().starts_with("127.0.0.1:"), "{reserved}");
+    assert_eq!(reserved["before"].as_array().unwrap().len(), 1, "{reserved}");
+    assert!(reserved["after"][0].as_str().unwrap().contains("ads"), "{reserved}");
+    let denied = refused.iter().find(|entry| entry["principal"] == "denied").unwrap();
+    assert_eq!(denied["call"], "RESERVE");
+    for key in ["call", "agent_id", "before", "after"] {
+        assert_eq!(tried[0][key], reserved[key]);
+    }
+    assert!(denied["detail"].as_str().unwrap().starts_with("403"), "{denied}");
+    assert!(refused.iter().any(|entry| entry["principal"].is_null()), "{refused:?}");
+    assert_eq!(tried[0]["principal"], "ops");
+
+    let whole = json(&leader, "/api/v1/audit/verify").await.unwrap();
+    assert_eq!(whole.as_array().unwrap().len(), 1, "{whole}");
+    assert_eq!(whole[0]["sha256"].as_str().unwrap().len(), 64);
+}
+
+/// Whoever keeps the trail elsewhere goes on after the last entry.
+#[tokio::test(flavor = "multi_thread")]
+async fn trail_is_read_in_parts() {
+    let (_cluster, leader, agent) = guarded_with(&["--audit-trail-mb=8"]).await;
+    for _ in 0..5 {
+        let call = json!({"type": "RESERVE_RESOURCES", "reserve_resources": {
+            "agent_id": {"value": agent.id.as_str()}, "resources": [reserved_cpus("ads", 0.1)]}});
+        let request = client().post(format!("http://{leader}/api/v1")).json(&call);
+        assert_eq!(send(request.basic_auth("ops", Some("ops"))).await.status, 202);
+    }
+    let whole = json(&leader, "/api/v1/audit?after=0&limit=1000").await.unwrap();
+    let (mut after, mut parts) = (0, Vec::new());
+    loop {
+        let part = json(&leader, &format!("/api/v1/audit?after={after}&limit=2")).await.unwrap();
+        let part = part.as_array().unwrap().clone();
+        let Some(last) = part.last() else { break };
+        after = last["index"].as_u64().unwrap();
+        parts.extend(part);
+    }
+    assert_eq!(json!(parts), whole);
+    assert!(parts.len() >= 6, "{parts:?}");
+    let last = json(&leader, "/api/v1/audit?limit=2").await.unwrap();
+    assert_eq!(last.as_array().unwrap()[..], parts[parts.len() - 2..]);
+}
+
+/// The newest entry of this kind, once there is one.
+pub(crate) async fn noted(leader: &str, call: &str, outcome: &str) -> Value {
+    until_some(call, async || {
+        let trail = json(leader, "/api/v1/audit").await?;
+        trail.as_array()?.iter().rfind(|it| it["call"] == call && it["outcome"] == outcome).cloned()
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_follower_refuses_and_what_a_rule_replaces() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, r#"{"credentials": [{"principal": "a", "secret": "a"}]}"#).unwrap();
+    let credentials = &format!("--credentials={}", file.path().display());
+    let flags = ["--audit-trail-mb=8", credentials, "--authenticate-http-frameworks"];
+    let cluster = Cluster::start(3, 3, &flags).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.addresses.iter().find(|address| **address != leader).unwrap();
+    let request = client().post(format!("http://{follower}/api/v1/scheduler")).json(&json!({}));
+    assert_eq!(send(request).await.status, 401);
+    noted(&leader, "/api/v1/scheduler", "refused").await;
+
+    let weigh = |weight: f64| {
+        json!({"type": "UPDATE_WEIGHTS",
+            "update_weights": {"weight_infos": [{"role": "ads", "weight": weight}]}})
+    };
+    assert_eq!(call(&leader, "", &weigh(2.5)).await.status, 200);
+    let tried = call(&leader, "?dry_run=true", &weigh(3.5)).await.json();
+    assert_eq!(call(&leader, "", &weigh(3.5)).await.status, 200);
+    for told in [tried, noted(&leader, "UPDATE_WEIGHTS", "accepted").await] {
+        assert_eq!(told["before"], json!(["weight of ads: 2.5"]));
+        assert_eq!(told["after"], json!(["weight of ads: 3.5"]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_has_one_name_and_its_agent_however_it_ends() {
+    let (_cluster, leader, agent) = guarded_with(&["--audit-trail-mb=8"]).await;
+    let by = async |name: &str, query: &str, call: &Value| {
+        let request = client().post(format!("http://{leader}/api/v1{query}")).json(call);
+        send(request.basic_auth(name, Some(name))).await
+    };
+    let about = |kind: &str, id: &str| {
+        let asked = json!({"agent_id": {"value": id}});
+        json!({"type": kind, kind.to_lowercase(): asked})
+    };
+    assert_eq!(by("ops", "", &about("MARK_AGENT_GONE", "c-S9")).await.status, 404);
+    assert_eq!(by("ops", "?after=x", &json!({"type": "SUBSCRIBE"})).await.status, 400);
+    let deactivate = about("DEACTIVATE_AGENT", agent.id.as_str());
+    assert_eq!(by("denied", "", &deactivate).await.status, 403);
+    let tried = by("ops", "?dry_run=true", &deactivate).await.json();
+    assert_eq!(by("ops", "", &deactivate).await.status, 200);
+
+    for outcome in ["refused", "tried", "accepted"] {
+        assert_eq!(noted(&leader, "DEACTIVATE", outcome).await["agent_id"], agent.id.as_str());
+    }
+    for told in [tried, noted(&leader, "DEACTIVATE", "accepted").await] {
+        assert_eq!(told["before"], json!([format!("agent {}: ACTIVE", agent.id)]));
+        assert_eq!(told["after"], json!([format!("agent {}: DEACTIVATED", agent.id)]));
+    }
+    let trail = json(&leader, "/api/v1/audit").await.unwrap();
+    let refused = trail.as_array().unwrap().iter().filter(|entry| entry["outcome"] == "refused");
+    let calls: Vec<_> = refused.map(|entry| entry["call"].clone()).collect();
+    assert_eq!(calls, ["MARK_GONE", "DEACTIVATE"], "each once, and no read");
+    let detail = noted(&leader, "MARK_GONE", "refused").await["detail"].to_string();
+    assert!(detail.contains("gone c-S9: rejected"), "what was asked, and why not: {detail}");
+}

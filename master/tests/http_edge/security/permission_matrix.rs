@@ -1,0 +1,295 @@
+//! Every mutating call, by every way, and what concerns the master's own process, for every
+//! principal and object: who may is let through, and who may not is refused and leaves nothing
+//! behind. The lists and what is expected follow from one small table of rights, not from the code
+//! under test.
+
+use http::Method;
+use reqwest::RequestBuilder;
+use serde_json::{Value, json};
+
+use crate::security::authz::ways;
+use crate::support::calls::{leased, reserved_cpus, send, static_disk, volume};
+use crate::support::{Agent, Cluster, client, json};
+
+/// `all` may do everything, the others something about a role or what is theirs, `none` nothing.
+const PRINCIPALS: [&str; 5] = ["all", "ads", "web", "below", "none"];
+const ROLES: [&str; 4] = ["ads", "web", "ads/eu", "other"];
+/// Who reserved or created something.
+const OWNERS: [&str; 2] = ["ads", "web"];
+
+/// What a right is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Object {
+    Role(&'static str),
+    Owner(&'static str),
+    /// The action as a whole.
+    Whole,
+}
+
+/// The table of rights.
+fn may(principal: &str, object: Object) -> bool {
+    match (principal, object) {
+        ("all", _) => true,
+        ("none", _) | (_, Object::Whole) => false,
+        ("below", Object::Role(role)) => role.starts_with("ads/"),
+        (_, Object::Role(named) | Object::Owner(named)) => principal == named,
+    }
+}
+
+/// The same as Mesos' lists.
+fn acls() -> Value {
+    let any = json!({"type": "ANY"});
+    let values = |value: &str| json!({"values": [value]});
+    let rule = |key: &str, who: &Value, what: &Value| json!({"principals": who, key: what});
+    let list = |key: &str, some: &[(&str, &str)]| -> Value {
+        let mut rules = vec![rule(key, &values("all"), &any)];
+        rules.extend(some.iter().map(|(who, what)| rule(key, &values(who), &values(what))));
+        rules.push(rule(key, &any, &json!({"type": "NONE"})));
+        json!(rules)
+    };
+    let mut acls = json!({"permissive": false});
+    for (action, key) in [
+        ("register_agents", "agents"),
+        ("view_roles", "roles"),
+        ("get_quotas", "roles"),
+        ("get_maintenance_schedules", "machines"),
+        ("view_flags", "flags"),
+    ] {
+        acls[action] = json!([rule(key, &any, &any)]);
+    }
+    let of_roles = [("ads", "ads"), ("web", "web"), ("below", "ads/%")];
+    for action in [
+        "reserve_resources",
+        "create_volumes",
+        "resize_volumes",
+        "update_quotas",
+        "update_weights",
+        "guard_roles",
+    ] {
+        acls[action] = list("roles", &of_roles);
+    }
+    let own = [("ads", "ads"), ("web", "web")];
+    acls["unreserve_resources"] = list("reserver_principals", &own);
+    acls["destroy_volumes"] = list("creator_principals", &own);
+    for (action, key) in [
+        ("update_maintenance_schedules", "machines"),
+        ("start_maintenances", "machines"),
+        ("stop_maintenances", "machines"),
+        ("mark_agents_gone", "agents"),
+        ("drain_agents", "agents"),
+        ("deactivate_agents", "agents"),
+        ("reactivate_agents", "agents"),
+        ("manage_servers", "servers"),
+        ("manage_acls", "acls"),
+        ("set_log_level", "level"),
+        ("access_mesos_logs", "logs"),
+        ("get_endpoints", "paths"),
+    ] {
+        acls[action] = list(key, &[]);
+    }
+    acls
+}
+
+async fn guarded() -> (Cluster, String, Agent) {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("credentials");
+    let entries = PRINCIPALS.map(|name| json!({"principal": name, "secret": name}));
+    std::fs::write(&file, json!({"credentials": entries}).to_string()).unwrap();
+    let credentials = format!("--credentials={}", file.display());
+    let acls = format!("--acls={}", acls());
+    // Any file that is there.
+    let log = concat!("--external-log-file=", env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
+    let flags = [credentials.as_str(), acls.as_str(), "--authenticate-http-readwrite", log];
+    let cluster = Cluster::start(1, 1, &flags).await;
+    let leader = cluster.leader().await;
+    let resources = "cpus:8;disk(ads):1000;disk(web):1000";
+    let agent = Agent::register_as(&leader, Some(("all", "all")), "a1", resources).await;
+    (cluster, leader, agent)
+}
+
+/// One call about one object.
+struct Case {
+    name: String,
+    object: Object,
+    request: RequestBuilder,
+}
+
+/// The operations on resources, by every way in.
+fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
+    let by = |name: &str, operation: &Value| -> Value {
+        serde_json::from_str(&operation.to_string().replace("\"ops\"", &format!("\"{name}\"")))
+            .unwrap()
+    };
+    let mut asked = Vec::new();
+    for role in ROLES {
+        let grow = json!({"volume": volume(role, "v", 9.0), "addition": static_disk(role, 1.0)});
+        let shrink = json!({"volume": volume(role, "v", 9.0), "subtract": {"value": 1.0}});
+        for operation in [
+            json!({"type": "RESERVE", "reserve": {"resources": [reserved_cpus(role, 1.0)]}}),
+            json!({"type": "CREATE", "create": {"volumes": [volume(role, "new", 9.0)]}}),
+            json!({"type": "GROW_VOLUME", "grow_volume": grow}),
+            json!({"type": "SHRINK_VOLUME", "shrink_volume": shrink}),
+        ] {
+            asked.push((Object::Role(role), by(principal, &operation)));
+        }
+    }
+    for owner in OWNERS {
+        let cpus = json!([reserved_cpus(owner, 1.0)]);
+        // Of the volume only its id and its size count, not whom the request names.
+        let there = json!([volume(owner, "kept", 9.0)]);
+        for operation in [
+            json!({"type": "UNRESERVE", "unreserve": {"resources": by(owner, &cpus)}}),
+            json!({"type": "DESTROY", "destroy": {"volumes": by(principal, &there)}}),
+        ] {
+            asked.push((Object::Owner(owner), operation));
+        }
+    }
+    let cases = asked.iter().flat_map(|(object, operation)| {
+        ways(leader, agent_id, operation).into_iter().map(move |(way, request)| {
+            let name = format!("{} by {way}", operation["type"].as_str().unwrap());
+            Case { name, object: *object, request }
+        })
+    });
+    cases.collect()
+}
+
+/// Everything else that changes something.
+fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
+    let to =
+        |method: Method, path: &str| client().request(method, format!("http://{leader}{path}"));
+    let v1 = |call: &Value| to(Method::POST, "/api/v1").json(call);
+    let mut cases = Vec::new();
+    let mut add = |name: &str, object: Object, request: RequestBuilder| {
+        cases.push(Case { name: name.to_owned(), object, request });
+    };
+    let one_cpu = json!({"cpus": {"value": 1.0}});
+    for role in ROLES {
+        let object = Object::Role(role);
+        let config = json!({"role": role, "limits": one_cpu});
+        let quota = json!({"type": "UPDATE_QUOTA", "update_quota": {"quota_configs": [config]}});
+        // Roles below others have none, whoever asks.
+        if !role.contains('/') {
+            add("UPDATE_QUOTA", object, v1(&quota));
+        }
+        let weight = json!([{"role": role, "weight": 2.0}]);
+        let weights = json!({"type": "UPDATE_WEIGHTS", "update_weights": {"weight_infos": weight}});
+        add("UPDATE_WEIGHTS", object, v1(&weights));
+        add("PUT /weights", object, to(Method::PUT, "/weights").json(&weight));
+        let guard = json!({"type": "GUARD_ROLE", "guard_role": {"role": role, "guarded": true}});
+        add("GUARD_ROLE", object, v1(&guard));
+        let leased = json!({"agent_id": {"value": agent_id}, "resources": [leased(role, "1h")]});
+        let renew = json!({"type": "RENEW_RESERVATIONS", "renew_reservations": leased});
+        add("RENEW_RESERVATIONS", object, v1(&renew));
+    }
+    for owner in OWNERS {
+        let kept = json!({"agent_id": {"value": agent_id}, "volumes": [volume(owner, "kept", 9.0)],
+            "change": "PROTECT"});
+        let call = json!({"type": "SAFEGUARD_VOLUMES", "safeguard_volumes": kept});
+        add("SAFEGUARD_VOLUMES", Object::Owner(owner), v1(&call));
+    }
+    let agent = json!({"agent_id": {"value": agent_id}});
+    for call in ["DRAIN_AGENT", "DEACTIVATE_AGENT", "REACTIVATE_AGENT", "MARK_AGENT_GONE"] {
+        add(call, Object::Whole, v1(&json!({"type": call, call.to_lowercase(): agent})));
+    }
+    let (machines, schedule) = (json!([{"hostname": "h"}]), json!({"windows": []}));
+    for (call, body) in [
+        ("UPDATE_MAINTENANCE_SCHEDULE", json!({"schedule": schedule})),
+        ("START_MAINTENANCE", json!({"machines": machines})),
+        ("STOP_MAINTENANCE", json!({"machines": machines})),
+    ] {
+        add(call, Object::Whole, v1(&json!({"type": call, call.to_lowercase(): body})));
+    }
+    for (path, body) in [
+        ("/maintenance/schedule", schedule),
+        ("/machine/down", machines.clone()),
+        ("/machine/up", machines),
+        // No such master is there: whoever may hears that.
+        ("/api/v1/servers/promote", json!({"id": 99})),
+        ("/api/v1/servers/remove", json!({"id": 99})),
+        ("/api/v1/servers/transfer-leader", json!({"to": 99})),
+        ("/api/v1/acls", acls()),
+        ("/api/v1/purges", json!({"role": "ads"})),
+    ] {
+        add(path, Object::Whole, to(Method::POST, path).json(&body));
+    }
+    cases
+}
+
+/// What concerns the master's own process: its log, and how much it logs.
+fn of_process(leader: &str) -> Vec<Case> {
+    let path = "/master/log";
+    let level = json!({"level": 2, "duration": {"nanoseconds": 3_600_000_000_000_u64}});
+    let calls = [
+        ("SET_LOGGING_LEVEL", level),
+        ("LIST_FILES", json!({"path": path})),
+        ("READ_FILE", json!({"path": path, "offset": 0})),
+    ];
+    let case = |name: &str, request| Case { name: name.to_owned(), object: Object::Whole, request };
+    let calls = calls.map(|(kind, asked)| {
+        let call = json!({"type": kind, kind.to_lowercase(): asked});
+        case(kind, client().post(format!("http://{leader}/api/v1")).json(&call))
+    });
+    let toggles = ["/logging/toggle", "/logging/toggle?level=2&duration=1hrs"];
+    let toggles = toggles.map(|path| case(path, client().get(format!("http://{leader}{path}"))));
+    calls.into_iter().chain(toggles).collect()
+}
+
+/// Everything that a call could have changed.
+async fn picture(leader: &str) -> Vec<Value> {
+    let mut picture = Vec::new();
+    for path in ["/api/v1/agents", "/api/v1/operations", "/api/v1/servers"] {
+        picture.push(json(leader, path).await.unwrap());
+    }
+    for path in
+        ["/quota", "/weights", "/roles", "/api/v1/purges", "/maintenance/schedule", "/api/v1/acls"]
+    {
+        let request = client().get(format!("http://{leader}{path}"));
+        picture.push(send(request.basic_auth("all", Some("all"))).await.json());
+    }
+    let level = client().post(format!("http://{leader}/api/v1"));
+    let level = level.json(&json!({"type": "GET_LOGGING_LEVEL"}));
+    picture.push(send(level.basic_auth("all", Some("all"))).await.json());
+    picture
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn z01_every_call_for_every_principal_and_object() {
+    let (_cluster, leader, agent) = guarded().await;
+    let id = agent.id.as_str();
+    for owner in OWNERS {
+        let kept =
+            volume(owner, "kept", 9.0).to_string().replace("\"ops\"", &format!("\"{owner}\""));
+        let kept: Value = serde_json::from_str(&kept).unwrap();
+        let create = json!({"type": "CREATE_VOLUMES", "create_volumes":
+            {"agent_id": {"value": id}, "volumes": [kept]}});
+        let request = client().post(format!("http://{leader}/api/v1?wait=checkpointed"));
+        let created = send(request.json(&create).basic_auth(owner, Some(owner))).await;
+        assert_eq!(created.status, 202, "{}", created.text);
+    }
+    let before = picture(&leader).await;
+    let (mut calls, mut allowed, mut denied) = (0, 0, 0);
+    for principal in PRINCIPALS {
+        let cases = operations(&leader, id, principal);
+        let others = rules(&leader, id).into_iter().chain(of_process(&leader));
+        let cases: Vec<Case> = cases.into_iter().chain(others).collect();
+        calls = cases.len();
+        for Case { name, object, request } in cases {
+            let is_allowed = may(principal, object);
+            let request = request.basic_auth(principal, Some(principal));
+            // Whoever may only tries.
+            let request = if is_allowed { request.query(&[("dry_run", "true")]) } else { request };
+            let answer = send(request).await;
+            let what = format!("{principal}: {name} {object:?}: {}", answer.text);
+            assert_eq!(answer.status == 403, !is_allowed, "{} {what}", answer.status);
+            // The call was understood; of a master that nobody knows it says just that.
+            let is_understood = !matches!(answer.status, 401 | 404 | 405 | 415 | 500..);
+            assert!(is_understood || answer.text.contains("is not a member"), "{what}");
+            *(if is_allowed { &mut allowed } else { &mut denied }) += 1;
+        }
+    }
+    assert_eq!(picture(&leader).await, before, "a denial left a trace");
+    eprintln!(
+        "{calls} calls with their objects × {} principals: {allowed} let through, {denied} denied",
+        PRINCIPALS.len()
+    );
+}

@@ -1,0 +1,325 @@
+//! Agents keep their identity and data when masters are replaced, rolled back or rebuilt, and when
+//! their work directory is copied.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Output};
+
+use chaos::client::wait;
+use chaos::cluster::process::Signal;
+use chaos::cluster::{Member, disk};
+use serde_json::{Value, json};
+
+use crate::support::harness::{
+    DEADLINE, Dev, ROLE, assert_success, command, errors, holdfast, reserved, volume,
+};
+
+const AGENT: Member = Member::Agent(0);
+const MASTER: Member = Member::Master(0);
+
+/// A process that a test started itself. It is killed at the end of the test.
+struct Process {
+    child: Child,
+    log: PathBuf,
+}
+
+impl Process {
+    fn start(dev: &Dev, name: &str, arguments: &[&str]) -> Self {
+        let log = dev.dir().join(format!("{name}.out"));
+        let child = command(arguments).stderr(File::create(&log).unwrap()).spawn().unwrap();
+        Self { child, log }
+    }
+
+    /// Runs the agent's command line on `work_dir`, with another port and further flags.
+    fn agent_on(dev: &Dev, work_dir: &Path, further: &[&str]) -> Self {
+        let work_dir = format!("--work-dir={}", work_dir.display());
+        let listen = format!("--listen=127.0.0.1:{}", dev.port + 15);
+        let own = [&[work_dir.as_str(), listen.as_str()], further].concat();
+        let name = |flag: &str| flag.split('=').next().unwrap().to_owned();
+        let kept = dev.cluster.argv(AGENT)[1..].iter().map(String::as_str);
+        let kept = kept.filter(|flag| own.iter().all(|it| name(it) != name(flag)));
+        Self::start(dev, "copy", &kept.chain(own.iter().copied()).collect::<Vec<_>>())
+    }
+
+    async fn exit_code(&mut self) -> Option<i32> {
+        let ended = wait::until("the process ends", DEADLINE, async || {
+            self.child.try_wait().unwrap().ok_or_else(|| "running".to_owned())
+        });
+        ended.await.unwrap().code()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // It may have ended by itself.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Waits until a log contains `text`, and returns that line.
+async fn logged(log: &Path, text: &str) -> String {
+    wait::until(text, DEADLINE, async || {
+        let log = fs::read_to_string(log).unwrap();
+        log.lines().find(|line| line.contains(text)).map(str::to_owned).ok_or(log)
+    })
+    .await
+    .unwrap()
+}
+
+async fn kill(dev: &Dev, member: Member) {
+    dev.cluster.signal(member, Signal::KILL).unwrap();
+    dev.cluster.ended(&[member], DEADLINE).await.unwrap();
+}
+
+fn cli(dev: &Dev, arguments: &[&str]) -> Output {
+    holdfast(&[&["--master", &dev.cluster.masters().join(",")], arguments].concat())
+}
+
+fn printed(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Waits until the only agent's entry satisfies `is_wanted`.
+async fn agent_entry(dev: &Dev, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    wait::until(what, DEADLINE, async || {
+        let entry = dev.read("/api/v1/agents").await[0].clone();
+        if is_wanted(&entry) { Ok(entry) } else { Err(entry.to_string()) }
+    })
+    .await
+    .unwrap()
+}
+
+/// Creates the volume `id` and writes a file into it. Returns the file.
+async fn volume_with_data(dev: &Dev, id: &str) -> PathBuf {
+    dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 100.0)]).await.expect("reserve", 202, "");
+    dev.call(0, "CREATE_VOLUMES", &[volume(id, 64.0)]).await.expect("create", 202, "");
+    let file = dev.work_dir(0).join("volumes/roles").join(ROLE).join(id).join("rows");
+    fs::write(&file, "committed").unwrap();
+    file
+}
+
+/// Runs the command that `agent reconcile` advises, and checks that the volume is whole afterwards.
+async fn follow_the_advice(dev: &Dev, file: &Path) {
+    let is_compared = |entry: &Value| entry["discrepancy"]["digest"].is_string();
+    let entry = agent_entry(dev, "the differences", is_compared).await;
+    assert!(!cli(dev, &["doctor"]).status.success(), "doctor overlooks the agent");
+    let shown = printed(&cli(dev, &["agent", "reconcile", entry["id"].as_str().unwrap()]));
+    let (_, advice) = shown.rsplit_once("holdfast ").unwrap();
+    let advice: Vec<&str> = advice.split_whitespace().chain(["--yes", "--wait"]).collect();
+    assert_success(&cli(dev, &advice));
+
+    let volumes = dev.read("/api/v1/volumes").await;
+    let found = [&volumes[0]["id"], &volumes[0]["confirmed"], &volumes[0]["unavailable"]];
+    assert_eq!(found, [&json!("v1"), &json!(true), &json!(false)], "{volumes:#}");
+    assert_eq!(dev.read("/api/v1/reservations").await[0]["quantities"], json!({"disk": 100.0}));
+    assert_eq!(fs::read_to_string(file).unwrap(), "committed");
+    dev.call(0, "CREATE_VOLUMES", &[volume("v2", 8.0)]).await.expect("a later volume", 202, "");
+}
+
+fn master_dir(dev: &Dev) -> PathBuf {
+    PathBuf::from(&dev.cluster.layout().masters[0].work_dir)
+}
+
+#[tokio::test]
+async fn volume_that_a_rolled_back_master_lost_can_be_adopted() {
+    let mut dev = Dev::start(1, 1);
+    dev.last_log().await;
+    let (dir, copy) = (master_dir(&dev), dev.dir().join("old-copy"));
+    kill(&dev, MASTER).await;
+    disk::copy(&dir, &copy).unwrap();
+    dev.cluster.start(MASTER).unwrap();
+    let file = volume_with_data(&dev, "v1").await;
+    // One more election, so that the old copy is behind the agent's term as well.
+    kill(&dev, MASTER).await;
+    dev.cluster.start(MASTER).unwrap();
+    agent_entry(&dev, "the agent", |entry| entry["connected"] == true).await;
+    let term = dev.read("/api/v1/server").await["term"].as_u64();
+    kill(&dev, MASTER).await;
+    disk::remove(&dir).unwrap();
+    fs::rename(&copy, &dir).unwrap();
+    dev.cluster.start(MASTER).unwrap();
+    logged(dev.cluster.log(MASTER), "restart the leader until the term is").await;
+    while dev.read("/api/v1/server").await["term"].as_u64() < term {
+        kill(&dev, MASTER).await;
+        dev.cluster.start(MASTER).unwrap();
+    }
+    follow_the_advice(&dev, &file).await;
+}
+
+#[tokio::test]
+async fn advice_for_an_agent_on_an_old_checkpoint_keeps_its_volume() {
+    let mut dev = Dev::start(1, 1);
+    let (checkpoint, copy) = (dev.work_dir(0).join("meta/agent.redb"), dev.dir().join("old.redb"));
+    kill(&dev, AGENT).await;
+    fs::copy(&checkpoint, &copy).unwrap();
+    dev.cluster.start(AGENT).unwrap();
+    let file = volume_with_data(&dev, "v1").await;
+    kill(&dev, AGENT).await;
+    fs::copy(&copy, &checkpoint).unwrap();
+    dev.cluster.start(AGENT).unwrap();
+    follow_the_advice(&dev, &file).await;
+}
+
+/// A cluster whose agent is back on a checkpoint from before `count` reservations of `label_bytes`.
+async fn regressed_by(count: usize, label_bytes: usize) -> Dev {
+    let mut dev = Dev::start(1, 1);
+    let (checkpoint, copy) = (dev.work_dir(0).join("meta/agent.redb"), dev.dir().join("old.redb"));
+    kill(&dev, AGENT).await;
+    fs::copy(&checkpoint, &copy).unwrap();
+    dev.cluster.start(AGENT).unwrap();
+    let labelled = |number| {
+        let mut resource = reserved("mem", 1.0);
+        let label = json!({"key": "n", "value": format!("{number:0label_bytes$}")});
+        resource["reservations"][0]["labels"] = json!({"labels": [label]});
+        resource
+    };
+    let all: Vec<Value> = (0..count).map(labelled).collect();
+    dev.call(0, "RESERVE_RESOURCES", &all).await.expect("reserve", 202, "");
+    kill(&dev, AGENT).await;
+    fs::copy(&copy, &checkpoint).unwrap();
+    dev.cluster.start(AGENT).unwrap();
+    agent_entry(&dev, "the differences", |entry| entry["discrepancy"]["digest"].is_string()).await;
+    dev
+}
+
+#[tokio::test]
+async fn keep_recreates_hundreds_of_objects_or_refuses_and_forgets_none() {
+    for (count, label_bytes, is_kept) in [(300, 1, true), (120, 4_000, false)] {
+        let dev = regressed_by(count, label_bytes).await;
+        let output = cli(&dev, &["agent", "reconcile", "S0", "--keep", "--wait"]);
+        assert_eq!(output.status.success(), is_kept, "{}", errors(&output));
+        assert_eq!(errors(&output).contains("too many objects differ"), !is_kept);
+        let reservations = dev.read("/api/v1/reservations").await;
+        assert_eq!(reservations.as_array().unwrap().len(), count);
+    }
+}
+
+#[tokio::test]
+async fn rebuilt_masters_adopt_an_agent_by_the_command_that_it_names() {
+    let mut dev = Dev::start(1, 1);
+    let file = volume_with_data(&dev, "v1").await;
+    kill(&dev, MASTER).await;
+    disk::remove(&master_dir(&dev)).unwrap();
+    dev.cluster.start(MASTER).unwrap();
+    dev.cluster.ended(&[AGENT], DEADLINE).await.unwrap();
+    let message = logged(dev.cluster.log(AGENT), "holdfast: agent: ").await;
+    let (_, rest) = message.split_once("--join-cluster=").unwrap();
+    dev.cluster.set_flag(AGENT, "join-cluster", rest.split(',').next().unwrap());
+    dev.cluster.start(AGENT).unwrap();
+    follow_the_advice(&dev, &file).await;
+
+    // The flag may stay in the agent's configuration.
+    kill(&dev, AGENT).await;
+    dev.cluster.start(AGENT).unwrap();
+    dev.call(0, "CREATE_VOLUMES", &[volume("v3", 8.0)]).await.expect("after a restart", 202, "");
+}
+
+#[tokio::test]
+async fn agent_that_meets_another_cluster_finds_its_own() {
+    let (mut dev, other) = (Dev::start(1, 1), Dev::start(1, 0));
+    volume_with_data(&dev, "v1").await;
+    kill(&dev, AGENT).await;
+    kill(&dev, MASTER).await;
+    let masters = [other.cluster.masters(), dev.cluster.masters()].concat().join(",");
+    dev.cluster.set_flag(AGENT, "master", &masters);
+    dev.cluster.start(AGENT).unwrap();
+    logged(dev.cluster.log(AGENT), "belongs to cluster").await;
+    dev.cluster.start(MASTER).unwrap();
+    dev.call(0, "CREATE_VOLUMES", &[volume("v2", 8.0)]).await.expect("its own cluster", 202, "");
+    assert_eq!(other.read("/api/v1/agents").await, json!([]));
+}
+
+#[tokio::test]
+async fn agent_follows_a_replacement_of_all_masters_also_after_a_restart() {
+    let mut dev = Dev::start(1, 1);
+    dev.last_log().await;
+    let old = dev.cluster.masters()[0].clone();
+    let new = format!("127.0.0.1:{}", dev.port + 1);
+    let dir = format!("--work-dir={}", dev.dir().join("m2").display());
+    let _master =
+        Process::start(&dev, "m2", &["master", "--id=2", "--listen", &new, "--join", &old, &dir]);
+    let both = format!("{old},{new}");
+    let change = async |arguments: &[&str]| {
+        let done = wait::until("a change of the members", DEADLINE, async || {
+            let output = holdfast(&[&["--master", &both, "server"], arguments].concat());
+            if output.status.success() { Ok(()) } else { Err(errors(&output)) }
+        });
+        done.await.unwrap();
+    };
+    change(&["promote", "2"]).await;
+    logged(dev.cluster.log(AGENT), &new).await;
+    change(&["remove", "1", "--yes"]).await;
+    dev.cluster.stop_members(&[MASTER, AGENT]).await.unwrap();
+
+    // Its flags name only the master that is gone.
+    dev.cluster.start(AGENT).unwrap();
+    let reserve =
+        ["reservation", "create", "--agent=S0", "--role=ads", "--resources=cpus:1", "--wait"];
+    assert_success(&holdfast(&[&["--master", &new], &reserve[..]].concat()));
+}
+
+#[tokio::test]
+async fn copy_of_a_work_directory_stays_down_and_raises_one_alarm() {
+    let mut dev = Dev::start(1, 1);
+    volume_with_data(&dev, "v1").await;
+    let copy = dev.dir().join("copy");
+    kill(&dev, AGENT).await;
+    disk::copy(dev.work_dir(0), &copy).unwrap();
+    dev.cluster.start(AGENT).unwrap();
+    dev.call(0, "CREATE_VOLUMES", &[volume("v2", 8.0)]).await.expect("the original", 202, "");
+
+    // As a service manager would, restart it until its boot counter would be the higher one.
+    let advertise = format!("--advertise={}", dev.cluster.layout().agents[0].http);
+    for _ in 0..3 {
+        let mut second = Process::agent_on(&dev, &copy, &[&advertise]);
+        assert_eq!(second.exit_code().await, Some(2));
+        logged(&second.log, "meta/duplicate").await;
+    }
+    dev.call(0, "CREATE_VOLUMES", &[volume("v3", 8.0)]).await.expect("still served", 202, "");
+    assert!(dev.work_dir(0).join("volumes/roles").join(ROLE).join("v3").is_dir());
+    let log = fs::read_to_string(dev.cluster.log(MASTER)).unwrap();
+    assert_eq!(log.matches("ALARM").count(), 1, "{log}");
+}
+
+#[tokio::test]
+async fn agent_stays_with_its_principal_until_an_operator_moves_it() {
+    let keys = tempfile::tempdir().unwrap();
+    let write = |name: &str, value: Value| {
+        fs::write(keys.path().join(name), value.to_string()).unwrap();
+        keys.path().join(name).display().to_string()
+    };
+    let of = |principal, secret| json!({"principal": principal, "secret": secret});
+    let all = write("all", json!({"credentials": [of("alice", "a"), of("bob", "b")]}));
+    let flags = [
+        format!("--master-flag=credentials={all}"),
+        format!("--agent-flag=credential={}", write("alice", of("alice", "a"))),
+        "--master-flag=audit-trail-mb=8".to_owned(),
+    ];
+    let dev = Dev::start_with(1, 1, &flags.each_ref().map(String::as_str));
+    agent_entry(&dev, "the binding", |entry| entry["principal"] == "alice").await;
+    kill(&dev, AGENT).await;
+
+    let wrong = format!("--credential={}", write("wrong", of("alice", "x")));
+    assert_eq!(Process::agent_on(&dev, dev.work_dir(0), &[&wrong]).exit_code().await, Some(1));
+    logged(dev.cluster.log(MASTER), "missing or wrong credential").await;
+    // Leaving the credential out is no way around the binding.
+    let anonymous = Process::agent_on(&dev, dev.work_dir(0), &["--credential="]);
+    logged(&anonymous.log, "belongs to another principal").await;
+    drop(anonymous);
+    let bob = format!("--credential={}", write("bob", of("bob", "b")));
+    let other = Process::agent_on(&dev, dev.work_dir(0), &[&bob]);
+    logged(&other.log, "set-principal").await;
+    wait::until("both kinds of refusal in the audit log", DEADLINE, async || {
+        let audit = printed(&cli(&dev, &["-o", "json", "audit", "list"]));
+        let parts = ["REGISTER_AGENT", "wrong credential", "belongs to another principal"];
+        if parts.iter().all(|part| audit.contains(part)) { Ok(()) } else { Err(audit) }
+    })
+    .await
+    .unwrap();
+    assert_eq!(dev.read("/api/v1/agents").await[0]["connected"], false);
+
+    assert_success(&cli(&dev, &["agent", "set-principal", "S0", "bob"]));
+    let is_moved = |entry: &Value| entry["principal"] == "bob" && entry["connected"] == true;
+    agent_entry(&dev, "the agent under its new principal", is_moved).await;
+}

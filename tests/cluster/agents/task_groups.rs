@@ -1,0 +1,78 @@
+//! Groups of tasks below the executor that Mesos calls the default one: they start together, and
+//! outlive their agent's process.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+use serde_json::{Value, json};
+
+use crate::support::harness::{DEADLINE, Dev, assert_success};
+use crate::support::scheduler::{Framework, plain};
+
+const TASKS: [&str; 2] = ["t1", "t2"];
+
+/// A group of both tasks, each of which runs until the file `stop` is there.
+fn group(offer: &Value, stop: &str) -> Value {
+    let line = format!("until [ -e {stop} ]; do sleep 0.05; done");
+    let tasks = TASKS.map(|id| {
+        json!({
+            "name": id,
+            "task_id": {"value": id},
+            "agent_id": offer["agent_id"],
+            "resources": [plain("cpus", 0.1), plain("mem", 32.0)],
+            "command": {"value": line},
+        })
+    });
+    let executor = json!({
+        "type": "DEFAULT",
+        "executor_id": {"value": "pod"},
+        "resources": [plain("cpus", 0.1), plain("mem", 32.0), plain("disk", 32.0)],
+    });
+    let group = json!({"executor": executor, "task_group": {"tasks": tasks}});
+    json!({"type": "LAUNCH_GROUP", "launch_group": group})
+}
+
+/// Waits until every task has said `state`, and acknowledges all that is said meanwhile.
+async fn all_reach(framework: &mut Framework, state: &str) {
+    let mut waited = BTreeSet::from(TASKS.map(str::to_owned));
+    while !waited.is_empty() {
+        let status = framework
+            .next(&format!("{state} of {waited:?}"), |event| {
+                let status = &event["update"]["status"];
+                status.is_object().then(|| status.clone())
+            })
+            .await;
+        if status["uuid"].is_string() {
+            let body = json!({"agent_id": status["agent_id"], "task_id": status["task_id"],
+                "uuid": status["uuid"]});
+            framework.call("ACKNOWLEDGE", "acknowledge", body).await;
+        }
+        assert_eq!(status["executor_id"]["value"], "pod", "{status}");
+        if status["state"] == state {
+            waited.remove(status["task_id"]["value"].as_str().unwrap());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_group_outlives_its_agents_process() {
+    let mut dev = Dev::start(1, 1);
+    let stop = dev.dir().join("stop");
+    let mut framework = Framework::subscribe(&dev, "pods").await;
+    let offer = framework.offers().await[0].clone();
+    framework.accept(&[&offer], &[group(&offer, stop.to_str().unwrap())]).await;
+    all_reach(&mut framework, "TASK_RUNNING").await;
+
+    let agent = Member::Agent(0);
+    dev.cluster.signal(agent, Signal::KILL).unwrap();
+    dev.cluster.ended(&[agent], DEADLINE).await.unwrap();
+    assert_success(&dev.resume());
+    fs::write(stop, "").unwrap();
+    all_reach(&mut framework, "TASK_FINISHED").await;
+    let states =
+        framework.told.iter().filter_map(|event| event["update"]["status"]["state"].as_str());
+    let known = ["TASK_STARTING", "TASK_RUNNING", "TASK_FINISHED"];
+    assert!(states.clone().all(|state| known.contains(&state)), "{:?}", states.collect::<Vec<_>>());
+}

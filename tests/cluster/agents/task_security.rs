@@ -1,0 +1,254 @@
+//! Tasks run as the right user, with only their own files and environment, and the packaged
+//! settings leave no port open.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use chaos::client::wait;
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::authority::{Age, Authority};
+use crate::support::harness::{DEADLINE, Dev, assert_success, without_flags};
+use crate::support::request::once;
+use crate::support::scheduler::{Framework, info, launch, plain};
+
+/// Sends the operation that `make` builds from a LAUNCH of the task `id`, on the next offer.
+async fn send(framework: &mut Framework, id: &str, line: &str, make: impl Fn(Value) -> Value) {
+    let offer = framework.offers().await.remove(0);
+    let mut operation = launch(id, &offer, &[plain("cpus", 0.1)], line);
+    framework.accept(&[&offer], &[make(operation["launch"]["task_infos"][0].take())]).await;
+}
+
+/// A LAUNCH of the task with these members replaced.
+fn with(members: &Value) -> impl Fn(Value) -> Value {
+    move |mut task| {
+        task.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
+        json!({"type": "LAUNCH", "launch": {"task_infos": [task]}})
+    }
+}
+
+async fn framework_of(dev: &Dev, user: &str) -> Framework {
+    let mut info = info("a");
+    info["user"] = json!(user);
+    Framework::subscribe_as(dev, info).await
+}
+
+/// A file in the newest sandbox of an executor, once it is there.
+async fn sandbox_file(dev: &Dev, framework: &Framework, executor: &str, name: &str) -> String {
+    let (agent, framework) = (dev.agent_id(0).await, &framework.id);
+    let runs = format!("slaves/{agent}/frameworks/{framework}/executors/{executor}/runs");
+    let path = dev.work_dir(0).join(runs).join("latest").join(name);
+    let read = async || fs::read_to_string(&path).map_err(|error| error.to_string());
+    wait::until(name, DEADLINE, read).await.unwrap()
+}
+
+/// `nss_wrapper` answers the C library's lookups from other files, as a directory service would.
+#[tokio::test]
+async fn a_user_that_only_nss_knows_gets_its_ids_and_groups() {
+    let library = format!("/usr/lib/{}-linux-gnu/libnss_wrapper.so", std::env::consts::ARCH);
+    if !rustix::process::geteuid().is_root() || !Path::new(&library).exists() {
+        test_support::skip("needs root and the package libnss-wrapper");
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let [passwd, group] = ["passwd", "group"].map(|name| folder.path().join(name));
+    fs::write(&passwd, "remote:x:41001:41002::/:/bin/sh\n").unwrap();
+    fs::write(&group, "own:x:41002:\nextra:x:41003:remote\n").unwrap();
+    let environment = [
+        ("LD_PRELOAD", library.as_str()),
+        ("NSS_WRAPPER_PASSWD", passwd.to_str().unwrap()),
+        ("NSS_WRAPPER_GROUP", group.to_str().unwrap()),
+    ];
+    let dev = Dev::start_under(&environment, (1, 1), &[]);
+    let mut framework = framework_of(&dev, "remote").await;
+    let line = "id -u; id -G; echo ${NSS_WRAPPER_GROUP-unset} ${HOME-unset}";
+    send(&mut framework, "t", line, with(&json!({}))).await;
+    framework.reaches("t", "TASK_FINISHED").await;
+    let output = sandbox_file(&dev, &framework, "t", "stdout").await;
+    assert_eq!(output, "41001\n41002 41003\nunset unset\n");
+}
+
+#[tokio::test]
+async fn the_master_refuses_images_and_root() {
+    let dev = Dev::start_with(1, 1, &["--master-flag=root-submissions=false"]);
+    let as_root = json!({"value": "true", "user": "root"});
+    let image = json!({"type": "MESOS", "mesos": {"image": {"type": "DOCKER"}}});
+    let root_executor = |mut task: Value| {
+        task["command"]["user"] = json!("nobody");
+        let resources = [plain("cpus", 0.1), plain("mem", 32.0), plain("disk", 32.0)];
+        let executor = json!({"type": "CUSTOM", "executor_id": {"value": "e"},
+            "resources": resources, "command": as_root});
+        let group = json!({"executor": executor, "task_group": {"tasks": [task]}});
+        json!({"type": "LAUNCH_GROUP", "launch_group": group})
+    };
+    let (of_image, of_root) = (json!({"container": image}), json!({"command": as_root}));
+    let cases: [(&dyn Fn(Value) -> Value, &str); 3] = [
+        (&with(&of_image), "'container.mesos.image' is not supported"),
+        (&with(&of_root), "--root-submissions=false"),
+        (&root_executor, "--root-submissions=false"),
+    ];
+    for (make, text) in cases {
+        let mut framework = framework_of(&dev, "nobody").await;
+        send(&mut framework, "t", "true", make).await;
+        let status = framework.status("t").await;
+        assert_eq!(status["state"], "TASK_ERROR", "{status}");
+        assert!(status["message"].as_str().unwrap().contains(text), "{status}");
+        framework.call("TEARDOWN", "teardown", Value::Null).await;
+    }
+}
+
+#[tokio::test]
+async fn an_executor_needs_its_token_and_keeps_it_over_a_restart_of_the_agent() {
+    let flags = [
+        "--agent-flag=authenticate-http-executors",
+        "--agent-flag=executor-reregistration-timeout=15secs",
+    ];
+    let mut dev = Dev::start_with(1, 1, &flags);
+    let mut framework = Framework::subscribe(&dev, "a").await;
+    let line = "printf %s $MESOS_EXECUTOR_AUTHENTICATION_TOKEN > new; mv new token; sleep 1000";
+    let executor = json!({"executor_id": {"value": "e"}, "command": {"value": line}});
+    send(&mut framework, "t", "", with(&json!({"command": null, "executor": executor}))).await;
+    let token = format!("Bearer {}", sandbox_file(&dev, &framework, "e", "token").await);
+    let address = dev.cluster.layout().agents[0].http.clone();
+    let call = |executor: &str| {
+        let call = json!({"type": "SUBSCRIBE", "subscribe": {},
+            "framework_id": {"value": framework.id}, "executor_id": {"value": executor}});
+        call.to_string()
+    };
+    let json = ("content-type", "application/json");
+    for (authorization, executor, status) in
+        [("", "e", 401), ("Bearer a.b.c", "e", 401), (&token, "other", 403)]
+    {
+        let headers = [json, ("authorization", authorization)];
+        let answer =
+            once(Method::POST, &address, "/api/v1/executor", &headers, &call(executor)).await;
+        answer.unwrap().expect(authorization, status, "token");
+    }
+    let subscribe = async || {
+        let http = reqwest::Client::builder().no_proxy().build().unwrap();
+        let request = http.post(format!("http://{address}/api/v1/executor")).body(call("e"));
+        let request = request.header(json.0, json.1).header("authorization", &token);
+        let mut stream = request.send().await.unwrap();
+        assert_eq!(stream.status(), 200);
+        let first = stream.chunk().await.unwrap().unwrap();
+        assert!(String::from_utf8_lossy(&first).contains("SUBSCRIBED"), "{first:?}");
+    };
+    subscribe().await;
+    dev.cluster.signal(Member::Agent(0), Signal::KILL).unwrap();
+    dev.cluster.ended(&[Member::Agent(0)], DEADLINE).await.unwrap();
+    assert_success(&dev.resume());
+    subscribe().await;
+}
+
+/// The commented security lines of a packaged configuration, as flags with files in `dir`.
+fn packaged_flags(process: &str, dir: &Path) -> Vec<String> {
+    let path = format!("{}/packaging/{process}.toml", env!("CARGO_MANIFEST_DIR"));
+    let text = fs::read_to_string(path).unwrap().replace("/etc/holdfast", dir.to_str().unwrap());
+    let lines = text.lines().filter_map(|line| line.strip_prefix("# ")?.split_once(" = "));
+    let lines = lines.filter(|(key, _)| !["resources", "attributes", "zk-listen"].contains(key));
+    lines.map(|(key, value)| format!("--{key}={}", value.trim_matches('"'))).collect()
+}
+
+/// Writes the files that the packaged configurations name.
+fn packaged_files(dir: &Path) {
+    for (authority, name) in [("ca", "host"), ("peer-ca", "peer")] {
+        let pair = Authority::new(dir, authority).issue(dir, name, Age::Fresh);
+        fs::rename(pair.cert, dir.join(format!("{name}.pem"))).unwrap();
+        fs::rename(pair.key, dir.join(format!("{name}-key.pem"))).unwrap();
+    }
+    let credential = json!({"principal": "ops", "secret": "s"});
+    let credentials = json!({"credentials": [credential]});
+    for (name, content) in [
+        ("agent.json", &credential),
+        ("credentials.json", &credentials),
+        ("agent-http-credentials.json", &credentials),
+        ("acls.json", &json!({})),
+        ("agent-acls.json", &json!({})),
+    ] {
+        fs::write(dir.join(name), content.to_string()).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_packaged_settings_close_every_port() {
+    let folder = tempfile::tempdir().unwrap();
+    packaged_files(folder.path());
+    let flags = ["master", "agent"].map(|process| {
+        let flags = packaged_flags(process, folder.path());
+        flags.iter().map(|flag| format!("--{process}-flag={flag}")).collect::<Vec<_>>()
+    });
+    let dev =
+        Dev::start_with(1, 1, &flags.iter().flatten().map(String::as_str).collect::<Vec<_>>());
+    let ca = reqwest::Certificate::from_pem(&fs::read(folder.path().join("ca.pem")).unwrap());
+    let http = reqwest::Client::builder().no_proxy().add_root_certificate(ca.unwrap());
+    let http = http.build().unwrap();
+    let (master, agent) = (dev.leader_address().await, &dev.cluster.layout().agents[0].http);
+    let both =
+        ["/state", "/flags", "/metrics", "/files/download", "/files/read", "/logging/toggle"];
+    let of_master = (&master, &["/api/v1", "/api/v1/scheduler", "/reserve"][..]);
+    for (address, posted) in [of_master, (agent, &["/api/v1", "/api/v1/executor"])] {
+        let requests = both.iter().map(|path| (Method::GET, path));
+        for (method, path) in requests.chain(posted.iter().map(|path| (Method::POST, path))) {
+            let answer = http.request(method, format!("https://{address}{path}")).send().await;
+            assert_eq!(answer.unwrap().status(), 401, "{address}{path}");
+        }
+    }
+}
+
+/// The warnings of a process that listens at `host`, in a network namespace without interfaces.
+fn warnings(process: &str, host: &str, more: &[String]) -> Vec<String> {
+    let folder = tempfile::tempdir().unwrap();
+    let (own, ready): (&[&str], _) = match process {
+        "master" => (&["--id=1", "--peers=1=127.0.0.1:6050"], "master serves"),
+        _ => (&["--master=127.0.0.1:5051"], "checkpoint read"),
+    };
+    let mut command = Command::new("unshare");
+    without_flags(&mut command).args(["--net", env!("CARGO_BIN_EXE_holdfast"), process]).args(own);
+    command.args([&format!("--listen={host}:5050"), "--advertise=127.0.0.1:5050", "--work-dir"]);
+    let mut child = command.arg(folder.path()).args(more).stderr(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let (mut before, mut is_ready) = (Vec::new(), false);
+    for line in lines {
+        is_ready = line.contains(ready);
+        if is_ready {
+            break;
+        }
+        before.push(line);
+    }
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert!(is_ready, "{before:#?}");
+    before.into_iter().filter(|line| line.contains("open to the network")).collect()
+}
+
+#[test]
+fn a_process_on_a_public_address_warns_about_what_is_open() {
+    if !Command::new("unshare").args(["--net", "true"]).status().is_ok_and(|it| it.success()) {
+        test_support::skip("needs unshare and the right to make a network namespace");
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    packaged_files(folder.path());
+    let both = ["--authenticate-http-readonly", "--authenticate-http-readwrite", "--tls-cert"];
+    for (process, own) in [
+        (
+            "master",
+            &["--authenticate-http-frameworks", "--authenticate-agents", "--peer-tls-cert"][..],
+        ),
+        ("agent", &["--authenticate-http-executors"]),
+    ] {
+        let open = warnings(process, "0.0.0.0", &[]);
+        assert_eq!(open.len(), both.len() + own.len(), "{open:#?}");
+        for flag in both.iter().chain(own) {
+            assert!(open.iter().any(|line| line.contains(flag)), "{flag}: {open:#?}");
+        }
+        let closed = warnings(process, "0.0.0.0", &packaged_flags(process, folder.path()));
+        assert_eq!(closed, [""; 0]);
+        assert_eq!(warnings(process, "127.0.0.1", &[]), [""; 0]);
+    }
+}

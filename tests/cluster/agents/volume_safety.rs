@@ -1,0 +1,100 @@
+//! Volumes keep their identity and data through restores and full disks.
+
+use std::fs;
+use std::path::PathBuf;
+
+use chaos::client::wait;
+use chaos::cluster::namespace::Namespace;
+use chaos::cluster::{Member, disk};
+use rustix::fs::{Mode, OFlags};
+
+use crate::support::harness::{DEADLINE, Dev, ROLE, assert_success, reserved, volume};
+use crate::support::scheduler::{Framework, launch, plain};
+
+const AGENT: Member = Member::Agent(0);
+
+/// A cluster whose agent has the volume `v1`, and that volume's directory.
+async fn with_volume() -> (Dev, PathBuf) {
+    let dev = Dev::start(1, 1);
+    dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 512.0)]).await.expect("disk", 202, "");
+    dev.call(0, "CREATE_VOLUMES", &[volume("v1", 64.0)]).await.expect("v1", 202, "");
+    let directory = dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1");
+    (dev, directory)
+}
+
+/// Waits until the agent's metrics have this line.
+async fn shows_metric(dev: &Dev, line: &str) {
+    let url = format!("http://{}/metrics", dev.cluster.layout().agents[0].http);
+    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    wait::until(line, DEADLINE, async || {
+        let answer = http.get(&url).send().await.map_err(|error| error.to_string())?;
+        let text = answer.text().await.map_err(|error| error.to_string())?;
+        if text.lines().any(|found| found == line) { Ok(()) } else { Err("not yet".to_owned()) }
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+async fn volume_is_available_after_a_restore_of_the_work_directory() {
+    let (mut dev, directory) = with_volume().await;
+    fs::write(directory.join("precious"), "x").unwrap();
+    dev.cluster.stop_members(&[AGENT]).await.unwrap();
+    let original = dev.dir().join("original");
+    fs::rename(dev.work_dir(0), &original).unwrap();
+    disk::copy(&original, dev.work_dir(0)).unwrap();
+    assert_success(&dev.resume());
+    assert_eq!(dev.read("/api/v1/volumes").await[0]["unavailable"], false);
+    assert!(directory.join("precious").exists());
+    dev.call(0, "DESTROY_VOLUMES", &[volume("v1", 64.0)]).await.expect("destroy", 202, "");
+    assert!(!directory.exists());
+}
+
+#[tokio::test]
+async fn very_deep_volume_is_destroyed() {
+    let (dev, directory) = with_volume().await;
+    let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let mut level = rustix::fs::open(&directory, flags, Mode::empty()).unwrap();
+    for _ in 0..10_000 {
+        rustix::fs::mkdirat(&level, "d", Mode::RWXU).unwrap();
+        level = rustix::fs::openat(&level, "d", flags, Mode::empty()).unwrap();
+    }
+    drop(level);
+    dev.call(0, "DESTROY_VOLUMES", &[volume("v1", 64.0)]).await.expect("destroy", 202, "");
+    wait::until("an empty trash", DEADLINE, async || {
+        assert!(dev.cluster.is_alive(AGENT), "the agent has crashed");
+        let trash = disk::trash(dev.work_dir(0)).map_err(|error| error.to_string())?;
+        if trash.is_empty() { Ok(()) } else { Err(format!("{trash:?}")) }
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+async fn agent_whose_disk_a_task_has_filled_refuses_new_work_and_destroys() {
+    let (mut dev, directory) = with_volume().await;
+    let work_dir = dev.work_dir(0).to_owned();
+    let namespace = match Namespace::with_small_disk(&work_dir, 16 << 10) {
+        Ok(namespace) => namespace,
+        Err(error) => return test_support::skip(format!("needs a mount namespace: {error:#}")),
+    };
+    dev.cluster.stop_members(&[AGENT]).await.unwrap();
+    disk::copy(&work_dir, &namespace.path(&work_dir)).unwrap();
+    dev.cluster.start_under(AGENT, &namespace.wrapper()).unwrap();
+    shows_metric(&dev, "agent_registered 1").await;
+
+    let mut framework = Framework::subscribe(&dev, ROLE).await;
+    let offers = framework.offers().await;
+    let resources = [plain("cpus", 0.1), plain("mem", 32.0), volume("v1", 64.0)];
+    let filler = launch("filler", &offers[0], &resources, "cat /dev/zero > data/all");
+    framework.accept(&[&offers[0]], &[filler]).await;
+    framework.reaches("filler", "TASK_FAILED").await;
+    shows_metric(&dev, "agent_disk_full 1").await;
+
+    let refused = dev.call(0, "CREATE_VOLUMES", &[volume("v2", 64.0)]).await;
+    refused.expect("on a full disk", 409, "work directory is full");
+    dev.call(0, "DESTROY_VOLUMES", &[volume("v1", 64.0)]).await.expect("destroy", 202, "");
+    assert!(!namespace.path(&directory).exists());
+    dev.call(0, "CREATE_VOLUMES", &[volume("v2", 64.0)]).await.expect("with space", 202, "");
+    shows_metric(&dev, "agent_disk_full 0").await;
+}

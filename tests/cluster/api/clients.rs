@@ -1,0 +1,62 @@
+//! What clients of Mesos need of masters and agents together: where a task runs, and the end of
+//! their streams when a master stops.
+
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+use serde_json::json;
+
+use crate::support::harness::Dev;
+use crate::support::scheduler::{Framework, info, launch, plain};
+
+/// Clients read these fields without looking whether they are there.
+#[tokio::test]
+async fn updates_say_where_a_task_runs() {
+    let dev = Dev::start_with(1, 1, &["--master-flag", "allocation-interval=50ms"]);
+    let mut framework = Framework::subscribe(&dev, "a").await;
+    let offer = framework.offers().await.remove(0);
+    let resources = [plain("cpus", 0.1), plain("mem", 32.0)];
+    framework.accept(&[&offer], &[launch("t1", &offer, &resources, "sleep 1000")]).await;
+    for state in ["TASK_STARTING", "TASK_RUNNING"] {
+        // The next one, whatever it is: none is left out.
+        let status = framework.status("t1").await;
+        assert_eq!(
+            (&status["state"], &status["source"]),
+            (&json!(state), &json!("SOURCE_EXECUTOR"))
+        );
+        assert_eq!(status["agent_id"], offer["agent_id"]);
+        assert_eq!(status["executor_id"], json!({"value": "t1"}));
+        assert!(status["timestamp"].as_f64().unwrap() > 1e9, "{status}");
+        let networks = &status["container_status"]["network_infos"];
+        assert_eq!(networks[0]["ip_addresses"][0]["ip_address"], "127.0.0.1", "{status}");
+        let body = json!({"agent_id": status["agent_id"], "task_id": status["task_id"],
+            "uuid": status["uuid"]});
+        framework.call("ACKNOWLEDGE", "acknowledge", body).await;
+    }
+    framework.call("RECONCILE", "reconcile", json!({"tasks": []})).await;
+    let status = framework.status("t1").await;
+    assert_eq!(status["reason"], "REASON_RECONCILIATION");
+    assert!(status["uuid"].is_null(), "nobody waits for its acknowledgement: {status}");
+}
+
+/// Clients that keep no watch over heartbeats subscribe again only after a clean end.
+#[tokio::test]
+async fn a_master_that_stops_ends_its_streams() {
+    let dev = Dev::start(1, 0);
+    let address = dev.leader_address().await;
+    let framework = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": info("a")}});
+    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let mut streams = Vec::new();
+    for (path, call) in
+        [("/api/v1/scheduler", framework), ("/api/v1", json!({"type": "SUBSCRIBE"}))]
+    {
+        let request = http.post(format!("http://{address}{path}")).json(&call);
+        let mut stream = request.send().await.unwrap();
+        assert!(stream.chunk().await.unwrap().is_some(), "SUBSCRIBED");
+        streams.push(stream);
+    }
+    dev.cluster.signal(Member::Master(0), Signal::TERM).unwrap();
+    for mut stream in streams {
+        // One that breaks off is an error.
+        while stream.chunk().await.unwrap().is_some() {}
+    }
+}

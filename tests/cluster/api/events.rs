@@ -1,0 +1,137 @@
+//! Events over changes of leader: every subscriber hears each of them once and in order.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chaos::client::{Outcome, wait};
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+use proto::recordio::Decoder;
+use serde_json::{Value, json};
+
+use crate::support::harness::{DEADLINE, Dev, operator_call, reserved};
+use crate::support::load::load;
+
+const SUBSCRIBERS: usize = 100;
+const ROUNDS: usize = 2;
+/// Role of the last reservation, which ends the reading.
+const LAST: &str = "last";
+
+/// A reader of events that goes on wherever somebody leads.
+struct Reader {
+    http: reqwest::Client,
+    masters: Vec<String>,
+    after: String,
+    /// Everything that it was told.
+    heard: Vec<Value>,
+}
+
+impl Reader {
+    fn new(masters: Vec<String>, after: &str) -> Self {
+        let redirects = reqwest::redirect::Policy::limited(3);
+        let http = reqwest::Client::builder().no_proxy().redirect(redirects).build().unwrap();
+        Self { http, masters, after: after.to_owned(), heard: Vec::new() }
+    }
+
+    /// Reads until the event that ends the test.
+    async fn read(mut self) -> Vec<Value> {
+        for master in self.masters.clone().iter().cycle() {
+            let url = format!("http://{master}/api/v1?holdfast_events=true&after={}", self.after);
+            let call = json!({"type": "SUBSCRIBE"});
+            let Ok(stream) = self.http.post(url).json(&call).send().await else { continue };
+            match stream.status().as_u16() {
+                200 => {
+                    if self.follow(stream).await {
+                        return self.heard;
+                    }
+                }
+                503 => {}
+                status => panic!("after {}: {status} {:?}", self.after, stream.text().await),
+            }
+            wait::pause().await;
+        }
+        unreachable!("there is always a next master")
+    }
+
+    /// Follows one stream. Says whether the last event was in it.
+    async fn follow(&mut self, mut stream: reqwest::Response) -> bool {
+        let mut decoder = Decoder::new(1 << 20);
+        while let Ok(Some(bytes)) = stream.chunk().await {
+            for record in decoder.push(&bytes).unwrap() {
+                let event: Value = serde_json::from_slice(&record).unwrap();
+                event["place"].as_str().unwrap().clone_into(&mut self.after);
+                if event["type"] == "SUBSCRIBED" || event["type"] == "HEARTBEAT" {
+                    continue;
+                }
+                let is_last = event["type"] == "RESERVATION_UPDATED"
+                    && event.to_string().contains(&format!("\"role\":\"{LAST}\""));
+                self.heard.push(event);
+                if is_last {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+}
+
+/// Ids of the operations that were accepted, in the order in which that was told.
+fn accepted(events: &[Value]) -> Vec<&str> {
+    let operations = events.iter().map(|event| &event["operation_updated"]["operation"]);
+    let statuses = operations.map(|operation| &operation["latest_status"]);
+    let pending = statuses.filter(|status| status["state"] == "OPERATION_PENDING");
+    pending.map(|status| status["operation_id"]["value"].as_str().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_subscriber_hears_each_event_once_over_killed_leaders() {
+    let mut dev = Dev::start(3, 1);
+    let (masters, agent) = (dev.cluster.masters(), dev.agent_id(0).await);
+    // The log begins with the cluster, and so does what can be told.
+    let readers: Vec<_> =
+        (0..SUBSCRIBERS).map(|_| tokio::spawn(Reader::new(masters.clone(), "0").read())).collect();
+    let end = Arc::new(AtomicBool::new(false));
+    let calls = load(dev.client.clone(), masters.clone(), agent.clone(), Arc::clone(&end));
+    let calls = tokio::spawn(calls);
+    for _ in 0..ROUNDS {
+        let held = crate::support::load::loaded(&dev.slave(0).await);
+        wait::until("calls are acknowledged", DEADLINE, async || {
+            let now = crate::support::load::loaded(&dev.slave(0).await);
+            if now > held + 20 { Ok(()) } else { Err(format!("{now}")) }
+        })
+        .await
+        .unwrap();
+        let leader = Member::Master(dev.leader().await);
+        dev.cluster.signal(leader, Signal::KILL).unwrap();
+        dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
+        dev.leader().await;
+        dev.cluster.start(leader).unwrap();
+    }
+    end.store(true, Ordering::Release);
+    let acknowledged = calls.await.unwrap();
+    let mut last = reserved("cpus", 0.001);
+    last["reservations"][0]["role"] = json!(LAST);
+    let call = operator_call(&agent, "RESERVE_RESOURCES", &[last]);
+    wait::until("the last call", DEADLINE, async || {
+        match dev.client.call_keyed(&dev.leader_address().await, LAST, &call).await {
+            Outcome::Accepted => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await
+    .unwrap();
+
+    let mut heard = Vec::new();
+    for reader in readers {
+        heard.push(tokio::time::timeout(DEADLINE, reader).await.unwrap().unwrap());
+    }
+    let reference = Reader::new(masters, "0").read().await;
+    for events in &heard {
+        assert!(*events == reference, "a subscriber missed something, or heard it twice");
+    }
+    let accepted = accepted(&reference);
+    let distinct: BTreeSet<&str> = accepted.iter().copied().collect();
+    assert_eq!(distinct.len(), accepted.len(), "each operation is accepted once");
+    assert_eq!(u64::try_from(accepted.len()).unwrap(), acknowledged + 1);
+}

@@ -1,0 +1,185 @@
+//! Oversized requests are refused by the name of their limit, and large ones below it are served.
+
+use chaos::client::Outcome;
+use prost::Message as _;
+use proto::holdfast::agent::agent_service_client::AgentServiceClient;
+use proto::holdfast::agent::{AgentEnvelope, Register, TaskReport, agent_envelope};
+use proto::holdfast::operator::operator_service_client::OperatorServiceClient;
+use proto::holdfast::operator::{Call, ExecuteRequest};
+use proto::mesos::v1::{Resource, master};
+use reqwest::Method;
+use serde_json::{Value, json};
+use tonic::Code;
+
+use crate::support::harness::{DEADLINE, Dev, ROLE, operator_call};
+use crate::support::scheduler::{Framework, info, launch, plain};
+
+/// `count` single ports that do not touch, each a resource of its own.
+fn ports(count: u64) -> Vec<Value> {
+    let port = |number| {
+        json!({"name": "ports", "type": "RANGES",
+            "ranges": {"range": [{"begin": 2 * number + 1, "end": 2 * number + 1}]},
+            "reservations": [{"type": "DYNAMIC", "role": ROLE}]})
+    };
+    (0..count).map(port).collect()
+}
+
+fn quota(role: &str, names: std::ops::Range<usize>) -> Value {
+    let limits = names.map(|number| (format!("kind{number}"), json!({"value": 1})));
+    let config = json!({"role": role, "limits": limits.collect::<serde_json::Map<_, _>>()});
+    json!({"type": "UPDATE_QUOTA", "update_quota": {"quota_configs": [config]}})
+}
+
+#[tokio::test]
+async fn every_route_names_the_limit_that_a_request_exceeds() {
+    let dev = Dev::start(1, 1);
+    let agent = dev.agent_id(0).await;
+    let last_log = dev.last_log().await;
+
+    let reserve = |count| {
+        let resources = ports(count);
+        json!({"agent_id": agent, "type": "RESERVE", "reserve": {"resources": resources}})
+    };
+    let many_ports = operator_call(&agent, "RESERVE_RESOURCES", &ports(30_000));
+    let transaction = |each| json!({"operations": vec![reserve(each); 4]});
+    let explain = json!({"type": "EXPLAIN", "explain": {"operations": [reserve(1_000)]}});
+    let accept = json!({"type": "ACCEPT", "framework_id": {"value": "f"},
+        "accept": {"offer_ids": vec![json!({"value": "o"}); 8_193]}});
+    let machines = json!(vec![json!({}); 65_537]);
+    let schedule = json!({"windows": [{"machine_ids": machines}]});
+    let labels = json!({"labels": vec![json!({"key": "k"}); 65]});
+    for (path, body, status, text) in [
+        ("/api/v1", many_ports, 413, "30000 resources in the request; the limit is 16384"),
+        ("/api/v1", explain, 413, "bytes; the limit is 65536"),
+        ("/api/v1", quota(ROLE, 0..257), 413, "257 resource names; the limit is 256"),
+        ("/api/v1/scheduler", accept, 413, "8193 accepted offers"),
+        ("/api/v1/transaction", transaction(5_000), 413, "20000 resources"),
+        ("/api/v1/transaction", transaction(3_000), 413, "in the log; the limit is 786432"),
+        ("/api/v1/purges", labels, 400, "65 labels to select by; the limit is 64"),
+        ("/quota", json!({"guarantee": vec![json!({}); 16_385]}), 413, "16385 resources"),
+        ("/maintenance/schedule", schedule, 413, "65537 machines"),
+        ("/machine/down", machines, 413, "65537 machines"),
+    ] {
+        dev.post(path, &[], &body).await.expect(path, status, text);
+    }
+
+    let empties = |count| format!("[{}]", vec!["{}"; count].join(","));
+    let form = format!("slaveId={agent}&resources={}", empties(16_385));
+    let labels = format!("/api/v1/reservations?label={}", "k,".repeat(65));
+    for (method, path, body, status, text) in [
+        (Method::POST, "/reserve", form, 413, "16385 resources"),
+        (Method::POST, "/teardown", "k&".repeat(1_025), 400, "1025 parameters; the limit is 1024"),
+        (Method::PUT, "/weights", empties(8_193), 413, "8193 roles"),
+        (Method::PUT, "/weights", empties(2_000_000), 413, "2000001 JSON values"),
+        (Method::PUT, "/api/v1/acls", empties(200_000), 413, "the limit is 524288"),
+        (Method::GET, &labels, String::new(), 400, "65 labels"),
+    ] {
+        dev.ask(method, path, &[], &body).await.expect(path, status, text);
+    }
+
+    assert_eq!(dev.last_log().await, last_log, "a refused request reached the log");
+    dev.assert_no_errors();
+}
+
+#[tokio::test]
+async fn masters_and_agents_refuse_protobuf_that_would_expand() {
+    let dev = Dev::start(1, 1);
+    let (leader, agent) = (dev.leader_address().await, &dev.cluster.layout().agents[0].http);
+    let http = reqwest::Client::builder().no_proxy().timeout(DEADLINE).build().unwrap();
+    let post = async |url: String, body: Vec<u8>| {
+        let request = http.post(url).header("content-type", "application/x-protobuf");
+        let response = request.body(body).send().await.unwrap();
+        (response.status().as_u16(), response.text().await.unwrap())
+    };
+
+    let resources = vec![Resource::default(); 20_000];
+    let reserve = master::call::ReserveResources { resources, ..Default::default() };
+    let call = master::Call { reserve_resources: Some(reserve), ..Default::default() };
+    let (status, text) = post(format!("http://{leader}/api/v1"), call.encode_to_vec()).await;
+    assert!(status == 413 && text.contains("20000 resources"), "{status} {text}");
+
+    // An executor's SUBSCRIBE (field 4) with an empty task (field 1), repeated.
+    let subscribe = [0x22, 2, 0x0a, 0].repeat(20_000);
+    let (status, text) = post(format!("http://{agent}/api/v1/executor"), subscribe).await;
+    assert!(status == 400 && text.contains("20000 tasks"), "{status} {text}");
+
+    let calls = ExecuteRequest { calls: vec![Call::default(); 500_000] };
+    let mut bulk = OperatorServiceClient::connect(format!("http://{leader}")).await.unwrap();
+    let mut answers = bulk.execute(tokio_stream::iter([calls])).await.unwrap().into_inner();
+    let status = answers.message().await.unwrap_err();
+    assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+
+    let register = Register { tasks: vec![TaskReport::default(); 2_000_000], ..Default::default() };
+    let envelope = AgentEnvelope { message: Some(agent_envelope::Message::Register(register)) };
+    let mut session = AgentServiceClient::connect(format!("http://{leader}")).await.unwrap();
+    let mut orders = session.session(tokio_stream::iter([envelope])).await.unwrap().into_inner();
+    let status = orders.message().await.unwrap_err();
+    assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+    assert!(status.message().contains("the limit for that size is"), "{status}");
+    dev.assert_no_errors();
+}
+
+#[tokio::test]
+async fn large_requests_below_the_limits_are_served() {
+    let dev = Dev::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;ports:[1-20000]"]);
+    let before = dev.slave(0).await["unreserved_resources_full"].clone();
+    dev.call(0, "RESERVE_RESOURCES", &ports(5_000)).await.expect("reserve", 202, "");
+    let held = dev.reserved_on(0).await;
+    let expected: Vec<Value> =
+        ports(5_000).iter().map(|it| it["ranges"]["range"][0].clone()).collect();
+    assert_eq!(held[ROLE][0]["ranges"]["range"], json!(expected));
+
+    // Each of these fails, and its report quotes the 5,000 ranges that are free.
+    let again = json!({"agent_id": dev.agent_id(0).await, "type": "RESERVE",
+        "reserve": {"resources": ports(1)}});
+    let transaction = json!({"operations": vec![again; 1_000]});
+    let tried = dev.post("/api/v1/transaction?dry_run=true", &[], &transaction).await;
+    assert!(tried.text.len() < 5 << 20, "an answer of {} bytes", tried.text.len());
+    let tried = tried.json();
+    assert_eq!(tried["failing_omitted"], 1_000 - tried["failing"].as_array().unwrap().len());
+
+    dev.call(0, "UNRESERVE_RESOURCES", &ports(5_000)).await.expect("unreserve", 202, "");
+    assert_eq!(dev.slave(0).await["unreserved_resources_full"], before);
+
+    // Resource names in quotas add up over calls.
+    dev.post("/api/v1", &[], &quota("a", 0..256)).await.expect("first quota", 200, "");
+    dev.post("/api/v1", &[], &quota("b", 100..200)).await.expect("known names", 200, "");
+    dev.post("/api/v1", &[], &quota("c", 256..257)).await.expect("a new name", 413, "257");
+
+    let mut framework = Framework::subscribe(&dev, ROLE).await;
+    let tasks: Vec<Value> =
+        (0..100_000).map(|n| json!({"task_id": {"value": format!("t{n}")}})).collect();
+    let outcome = framework.try_call("RECONCILE", "reconcile", json!({"tasks": tasks})).await;
+    assert_eq!(outcome, Outcome::Accepted);
+    assert_eq!(framework.status("t0").await["reason"], "REASON_RECONCILIATION");
+    dev.assert_no_errors();
+}
+
+#[tokio::test]
+async fn patterns_that_are_slow_to_compile_are_refused() {
+    let dev = Dev::start(1, 1);
+    let constraint = json!({"selector": {"attribute_name": "rack"},
+        "predicate": {"text_matches": {"regex": r"(?i)\p{Any}"}}});
+    let groups = json!([{"attribute_constraints": vec![constraint; 33]}]);
+    let call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": info(ROLE),
+        "offer_constraints": {"role_constraints": {ROLE: {"groups": groups}}}}});
+    // The stream ends after its ERROR event.
+    let answer = dev.post("/api/v1/scheduler", &[], &call).await;
+    answer.expect("subscribe", 200, "33 Unicode classes in case-insensitive regular expressions");
+}
+
+/// Every refused task of an ACCEPT gets its own copy of the message.
+#[tokio::test]
+async fn a_refused_task_does_not_quote_the_whole_offer() {
+    let dev = Dev::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;ports:[1-20000]"]);
+    // Waits for the newest feature level.
+    dev.last_log().await;
+    dev.call(0, "RESERVE_RESOURCES", &ports(2_000)).await.expect("reserve", 202, "");
+    let mut framework = Framework::subscribe(&dev, ROLE).await;
+    let offer = framework.offers().await.remove(0);
+    framework.accept(&[&offer], &[launch("t", &offer, &[plain("cpus", 5.0)], "true")]).await;
+    let status = framework.status("t").await;
+    let message = status["message"].as_str().unwrap();
+    assert!(message.contains("wants more resources (cpus:5) than available (cpus:4;"), "{message}");
+    assert!(message.len() < 2_000, "a message of {} bytes", message.len());
+}

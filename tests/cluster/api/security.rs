@@ -1,0 +1,222 @@
+//! A cluster that trusts nobody: TLS on every socket, credentials everywhere, access control lists,
+//! and every request on record. Who gets in, what a killed leader and renewed certificates do to
+//! it, and what whoever does not belong there is told.
+
+use std::fs;
+use std::path::Path;
+
+use chaos::client::{Outcome, wait};
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::authority::{Age, Authority, Pair};
+use crate::support::harness::{DEADLINE, Dev, assert_success, errors, holdfast, reserved, volume};
+
+/// `other` may reserve nothing; only `ops` may do the rest.
+const ACLS: &str = r#"{
+    "permissive": false,
+    "view_flags": [{"principals": {"values": ["ops"]}, "flags": {"type": "ANY"}}],
+    "register_agents": [{"principals": {"values": ["agent"]}, "agents": {"type": "ANY"}}],
+    "reserve_resources": [{"principals": {"values": ["ops"]}, "roles": {"values": ["ads"]}}],
+    "unreserve_resources":
+        [{"principals": {"values": ["ops"]}, "reserver_principals": {"values": ["ops"]}}],
+    "create_volumes": [{"principals": {"values": ["ops"]}, "roles": {"values": ["ads"]}}],
+    "destroy_volumes":
+        [{"principals": {"values": ["ops"]}, "creator_principals": {"values": ["ops"]}}],
+    "view_roles": [{"principals": {"type": "ANY"}, "roles": {"type": "ANY"}}],
+    "access_mesos_logs": [{"principals": {"values": ["ops"]}, "logs": {"type": "ANY"}}],
+    "manage_acls": [{"principals": {"values": ["ops"]}, "acls": {"type": "ANY"}}]}"#;
+
+/// What the processes of such a cluster are given.
+struct Keys {
+    dir: TempDir,
+    authority: Authority,
+    server: Pair,
+    peer: Pair,
+    agent: Pair,
+}
+
+impl Keys {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let authority = Authority::new(dir.path(), "ca");
+        let issue = |name| authority.issue(dir.path(), name, Age::Fresh);
+        let (server, peer, agent) = (issue("server"), issue("peer"), issue("agent"));
+        let keys = Self { dir, authority, server, peer, agent };
+        // As `holdfast auth hash` makes it of the secret "o".
+        let hashed = master::auth::hash("o");
+        let credentials = json!({"credentials": [
+            {"principal": "ops", "secret": "s3cret"},
+            {"principal": "other", "secret": hashed},
+            {"principal": "agent", "secret": "a"}]});
+        keys.write("credentials.json", &credentials.to_string());
+        keys.write("agent.json", r#"{"principal": "agent", "secret": "a"}"#);
+        keys.write("acls.json", ACLS);
+        keys
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.path(name), text).unwrap();
+    }
+
+    /// Flags of `holdfast dev` with which nobody gets in unknown.
+    fn flags(&self) -> Vec<String> {
+        let ca = &self.authority.ca;
+        let file = |process: &str, name: &str, path: &Path| {
+            format!("--{process}-flag={name}={}", path.display())
+        };
+        vec![
+            file("master", "tls-cert", &self.server.cert),
+            file("master", "tls-key", &self.server.key),
+            file("master", "tls-ca", ca),
+            file("master", "peer-tls-cert", &self.peer.cert),
+            file("master", "peer-tls-key", &self.peer.key),
+            file("master", "peer-tls-ca", ca),
+            file("master", "credentials", Path::new(&self.path("credentials.json"))),
+            file("master", "acls", Path::new(&self.path("acls.json"))),
+            "--master-flag=zk-tls".to_owned(),
+            "--master-flag=authenticate-http".to_owned(),
+            "--master-flag=authenticate-agents".to_owned(),
+            "--master-flag=audit-trail-mb=8".to_owned(),
+            file("agent", "tls-cert", &self.agent.cert),
+            file("agent", "tls-key", &self.agent.key),
+            file("agent", "tls-ca", ca),
+            file("agent", "credential", Path::new(&self.path("agent.json"))),
+        ]
+    }
+
+    fn start(&self) -> Dev {
+        let flags = self.flags();
+        Dev::start_with(3, 2, &flags.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+}
+
+/// A command of somebody who trusts `ca`.
+fn by(dev: &Dev, ca: &Path, (principal, secret): (&str, &str), words: &[&str]) -> (i32, String) {
+    let (masters, ca) = (dev.cluster.masters().join(","), ca.display().to_string());
+    let who = ["--master", &masters, "--tls-ca", &ca, "--principal", principal, "--secret", secret];
+    let output = holdfast(&[&who[..], words].concat());
+    let text = String::from_utf8_lossy(&output.stdout).into_owned() + &errors(&output);
+    (output.status.code().unwrap(), text)
+}
+
+/// What the listener for `zk://` says of its health, asked by TLS.
+async fn zk_health(dev: &Dev, ca: &Path) -> String {
+    let argv = dev.cluster.argv(Member::Master(0));
+    let address = argv.iter().find_map(|word| word.strip_prefix("--zk-listen=")).unwrap();
+    let files = tls::Files { cert: None, key: None, ca: Some(ca.to_owned()) };
+    let trust = tls::Tls::load(files, tls::Clients::MayShow).unwrap();
+    let stream = tokio::net::TcpStream::connect(address).await.unwrap();
+    let mut stream = trust.connect(stream, tls::host(address)).await.unwrap();
+    stream.write_all(b"ruok").await.unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.unwrap();
+    answer
+}
+
+async fn until_renewed(dev: &Dev) {
+    for member in dev.cluster.members() {
+        // Masters have one certificate for everybody and one for their peers.
+        let expected = if matches!(member, Member::Master(_)) { 2 } else { 1 };
+        let renewed = wait::until("renewed certificates", DEADLINE, async || {
+            let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
+            let count = log.matches("renewed certificates are in force").count();
+            (count >= expected).then_some(()).ok_or(log)
+        });
+        renewed.await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn life_of_a_volume_where_nobody_gets_in_unknown() {
+    let keys = Keys::new();
+    let dev = keys.start();
+    let ca = &keys.authority.ca;
+    assert!(holdfast_json(&dev, ca, &["-o", "json", "auth", "acls"])["acls"].is_object());
+    assert_eq!(zk_health(&dev, ca).await, "imok");
+    let operate = async |agent, kind, resource: Value| dev.operate(agent, kind, &[resource]).await;
+    assert_eq!(operate(0, "RESERVE_RESOURCES", reserved("disk", 64.0)).await, Outcome::Accepted);
+    assert_eq!(operate(0, "CREATE_VOLUMES", volume("kept", 64.0)).await, Outcome::Accepted);
+
+    let agent = dev.agent_id(0).await;
+    let create =
+        ["reservation", "create", "--agent", &agent, "--role", "ads", "--resources", "cpus:1"];
+    for ((who, secret), code, text) in [
+        (("ops", "wrong"), 1, "(401)"),
+        (("nobody", "o"), 1, "(401)"),
+        (("other", "o"), 1, "may not reserve resources for role 'ads' (403)"),
+        (("ops", "s3cret"), 0, ""),
+    ] {
+        let (found, told) = by(&dev, ca, (who, secret), &create);
+        assert!(found == code && told.contains(text), "{who}: {found} {told}");
+    }
+    let foreign = Authority::new(keys.dir.path(), "foreign");
+    let (code, told) = by(&dev, &foreign.ca, ("ops", "s3cret"), &["status"]);
+    assert!(code == 1 && told.contains("authority that is not ours"), "{code} {told}");
+    let plain = holdfast(&["--master", &dev.cluster.masters()[0], "status"]);
+    assert!(errors(&plain).contains("This port speaks TLS"), "{}", errors(&plain));
+
+    // All of them anew, under everybody's eyes.
+    for name in ["server", "peer", "agent"] {
+        keys.authority.issue(keys.dir.path(), name, Age::Fresh);
+    }
+    until_renewed(&dev).await;
+    let leader = dev.leader().await;
+    dev.cluster.signal(Member::Master(leader), Signal::KILL).unwrap();
+    assert_eq!(operate(1, "RESERVE_RESOURCES", reserved("cpus", 1.0)).await, Outcome::Accepted);
+    assert_eq!(operate(0, "DESTROY_VOLUMES", volume("kept", 64.0)).await, Outcome::Accepted);
+    assert_eq!(operate(0, "UNRESERVE_RESOURCES", reserved("disk", 64.0)).await, Outcome::Accepted);
+    let log = |master| fs::read_to_string(dev.cluster.log(Member::Master(master))).unwrap();
+    let others: String = (0..3).filter(|master| *master != leader).map(log).collect();
+    assert!(others.contains("a probe found it dead"), "its end was seen at once: {others}");
+
+    let listed = holdfast_json(&dev, ca, &["-o", "json", "audit", "list", "--limit", "500"]);
+    let is_there = |call: &str, outcome: &str| {
+        let mut entries = listed.as_array().unwrap().iter();
+        entries.any(|entry| entry["call"] == call && entry["outcome"] == outcome)
+    };
+    assert!(is_there("DESTROY", "accepted") && is_there("CREATE", "accepted"), "{listed}");
+    dev.assert_no_errors();
+}
+
+fn holdfast_json(dev: &Dev, ca: &Path, words: &[&str]) -> Value {
+    let (code, text) = by(dev, ca, ("ops", "s3cret"), words);
+    assert_eq!(code, 0, "{text}");
+    serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+/// Lists that were set while the cluster ran hold on every master, and after all of them have
+/// ended.
+#[tokio::test(flavor = "multi_thread")]
+async fn replaced_lists_survive_a_restart_of_all_masters() {
+    let keys = Keys::new();
+    let mut dev = keys.start();
+    let ca = &keys.authority.ca;
+    let may = |dev: &Dev| {
+        by(dev, ca, ("other", "o"), &["auth", "can-i", "reserve", "ads"]).1.starts_with("yes")
+    };
+    assert!(!may(&dev));
+    keys.write("wider.json", &ACLS.replace("[\"ops\"]", "[\"ops\", \"other\"]"));
+    let (code, told) =
+        by(&dev, ca, ("ops", "s3cret"), &["auth", "acls", "--set", &keys.path("wider.json")]);
+    assert_eq!(code, 0, "{told}");
+    assert!(may(&dev));
+    for master in 0..3 {
+        dev.cluster.signal(Member::Master(master), Signal::KILL).unwrap();
+    }
+    assert_success(&dev.resume());
+    assert!(may(&dev));
+    // A leader and one more are enough to serve; the third may need a moment.
+    let verified = wait::until("all records", DEADLINE, async || {
+        let (code, told) = by(&dev, ca, ("ops", "s3cret"), &["audit", "verify"]);
+        (code == 0 && told.contains("all that answered agree")).then_some(()).ok_or(told)
+    });
+    verified.await.unwrap();
+}

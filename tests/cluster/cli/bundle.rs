@@ -1,0 +1,74 @@
+//! `holdfast debug bundle`: what is in the archive, and what is not.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+use flate2::read::GzDecoder;
+use serde_json::Value;
+
+use crate::support::harness::{DEADLINE, Dev, ROLE, assert_success, holdfast};
+
+/// The files of an archive, by name.
+fn unpacked(archive: &Path) -> BTreeMap<String, String> {
+    let mut archive = tar::Archive::new(GzDecoder::new(File::open(archive).unwrap()));
+    let entries = archive.entries().unwrap().map(|entry| {
+        let mut entry = entry.unwrap();
+        let mut text = String::new();
+        entry.read_to_string(&mut text).unwrap();
+        (entry.path().unwrap().display().to_string(), text)
+    });
+    entries.collect()
+}
+
+#[tokio::test]
+async fn a_bundle_has_what_helps_and_no_secret() {
+    let folder = tempfile::tempdir().unwrap();
+    let credentials = folder.path().join("credentials.json");
+    let list = r#"{"credentials": [{"principal": "ops", "secret": "s3cret"}]}"#;
+    fs::write(&credentials, list).unwrap();
+    let flag = format!("credentials={}", credentials.display());
+    let dev = Dev::start_with(3, 1, &["--master-flag", &flag, "--master-flag=authenticate-http"]);
+    let masters = dev.cluster.masters();
+    let run = |words: &[&str]| {
+        let caller = ["--master", &masters.join(","), "--principal", "ops", "--secret", "s3cret"];
+        let output = holdfast(&[&caller[..], words].concat());
+        assert_success(&output);
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let label = "db_password=hunter2";
+    let what = ["--role", ROLE, "--resources", "cpus:1", "--label", label, "--wait"];
+    run(&[&["reservation", "create", "--agent", "S0"][..], &what].concat());
+    // A master that is down is what one asks for help about.
+    let follower = (dev.leader().await + 1) % 3;
+    dev.cluster.signal(Member::Master(follower), Signal::KILL).unwrap();
+    dev.cluster.ended(&[Member::Master(follower)], DEADLINE).await.unwrap();
+
+    let out = folder.path().join("bundle.tar.gz");
+    let asked = ["debug", "bundle", "--out", out.to_str().unwrap(), "--agent", "S0"];
+    let said: Value = serde_json::from_str(&run(&[&["-o", "json"][..], &asked].concat())).unwrap();
+    let files = unpacked(&out);
+    assert_eq!(said["files"], files.len());
+    assert_eq!(fs::metadata(&out).unwrap().permissions().mode() & 0o777, 0o600);
+    for (place, address) in masters.iter().enumerate() {
+        let folder = format!("masters/{}", address.replace(':', "-"));
+        for name in ["server.json", "version.json", "flags.json", "metrics.txt", "log.txt"] {
+            let name = format!("{folder}/{name}");
+            let is_there = files.contains_key(&format!("holdfast-bundle/{name}"));
+            assert_eq!(is_there, place != follower, "{name}: {said:#}");
+            assert_eq!(said["missing"][&name].is_string(), place == follower, "{name}: {said:#}");
+        }
+    }
+    let reservations = &files["holdfast-bundle/cluster/reservations.json"];
+    assert!(reservations.contains("db_password"), "{reservations}");
+    assert!(files.keys().any(|name| name.ends_with("-S0/state.json")), "{:?}", files.keys());
+    for (name, text) in &files {
+        for secret in ["s3cret", "hunter2"] {
+            assert!(!text.contains(secret), "{name} has {secret}: {text}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Clusters with a name, as an operator keeps and uses them.
+
+use std::fs;
+use std::path::Path;
+use std::process::Output;
+
+use crate::support::harness::{Dev, assert_success, command, errors};
+
+/// Runs a command of somebody whose files are in `home`.
+fn run(home: &Path, line: &str) -> Output {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    command(&words).env("XDG_CONFIG_HOME", home).output().unwrap()
+}
+
+fn text(home: &Path, line: &str) -> String {
+    let output = run(home, line);
+    assert_success(&output);
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The only line that a command with a mistake says.
+fn mistake(home: &Path, line: &str) -> String {
+    let output = run(home, line);
+    assert_eq!(output.status.code(), Some(2), "{line}: {}", errors(&output));
+    assert_eq!(errors(&output).lines().count(), 1, "{}", errors(&output));
+    errors(&output)
+}
+
+#[tokio::test]
+async fn a_cluster_has_a_name() {
+    let dev = Dev::start(1, 1);
+    let masters = dev.cluster.masters().join(",");
+    let folder = tempfile::tempdir().unwrap();
+    let home = folder.path();
+    let file = home.join("holdfast/config.toml");
+    fs::create_dir(home.join("holdfast")).unwrap();
+    fs::write(&file, "# Mine.\n").unwrap();
+    fs::write(home.join("ops"), r#"{"principal": "ops", "secret": "word"}"#).unwrap();
+
+    let credential = home.join("ops").display().to_string();
+    text(home, &format!("context set here --master {masters} --credential {credential}"));
+    text(home, "context set gone --master 127.0.0.1:1");
+    assert!(text(home, "--context here status").contains("leader"));
+    text(home, "context use here");
+    assert!(text(home, "status").contains("leader"));
+    // Who asks is known from there, too.
+    text(home, "reservation create --agent S0 --role ads --resources cpus:1");
+    assert!(text(home, "-o json reservation list").contains("\"ops\""));
+    let list = text(home, "context list");
+    assert!(list.contains(&masters) && !list.contains("word"), "{list}");
+    assert!(fs::read_to_string(&file).unwrap().contains("# Mine.\n"));
+
+    // What is typed goes before what is kept, and a context that is asked for before the others.
+    assert!(text(home, "--master 127.0.0.1:1 server status").contains("refused"));
+    assert!(text(home, "--context gone server status").contains("refused"));
+    assert!(text(home, &format!("--context gone --master {masters} status")).contains("leader"));
+
+    let line = mistake(home, "--context nowhere status");
+    assert!(line.contains("'nowhere'") && line.contains("has gone, here"), "{line}");
+    text(home, "context remove here");
+    assert_eq!(run(home, "context show").status.code(), Some(1));
+    fs::write(&file, "current = 'a'\n[context.a]\nmaster = 'b'\n").unwrap();
+    let line = mistake(home, "status");
+    let place = format!("(from {}, key 'context.a.master')", file.display());
+    assert!(line.contains(&place), "{line}");
+    fs::write(&file, "[context.a]\nmastr = 'b:1'\n").unwrap();
+    assert!(mistake(home, "--context a status").contains("key 'context.a.mastr'"));
+    assert!(mistake(home, "context set b --master a:1 --principal p --secret s").contains("file"));
+}

@@ -1,0 +1,273 @@
+//! The drills and the bench themselves: a round of each ends without a violation, with credentials
+//! or without.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Output, Stdio};
+
+use chaos::client::{Outcome, wait};
+use chaos::cluster::process;
+use chaos::cluster::process::Signal;
+use serde_json::Value;
+
+use crate::support::harness::{
+    DEADLINE, Dev, assert_success, command, errors, holdfast, operator_call,
+};
+
+#[tokio::test]
+async fn leader_kill_finds_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let credentials = folder.path().join("credentials.json");
+    let list = r#"{"credentials": [{"principal": "ops", "secret": "s3cret"}]}"#;
+    fs::write(&credentials, list).unwrap();
+    let flag = format!("credentials={}", credentials.display());
+    let dev = Dev::start_with(3, 2, &["--master-flag", &flag, "--master-flag=authenticate-http"]);
+    let dir = dev.dir();
+    let output = holdfast(&["drill", "leader-kill", "--rounds=1", "--dir", dir.to_str().unwrap()]);
+    let table = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{table}{}", errors(&output));
+    assert!(table.contains(" 0 violations"), "{table}");
+}
+
+#[tokio::test]
+async fn framework_failover_finds_nothing() {
+    let dev = Dev::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
+    let dir = dev.dir();
+    let dir = dir.to_str().unwrap();
+    let output =
+        holdfast(&["drill", "framework-failover", "--rounds=1", "--tasks=4", "--dir", dir]);
+    let table = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{table}{}", errors(&output));
+    assert!(table.contains(" 0 violations"), "{table}");
+}
+
+/// Three masters become five and then three others, whose processes can be started again.
+#[tokio::test]
+async fn replace_members_finds_nothing() {
+    let mut dev = Dev::start(3, 1);
+    let dir = dev.dir();
+    let dir = dir.to_str().unwrap();
+    let output = holdfast(&["drill", "replace-members", "--dir", dir]);
+    let table = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{table}{}", errors(&output));
+    assert!(table.contains(" 0 violations"), "{table}");
+    assert_success(&holdfast(&["dev", "stop", "--dir", dir]));
+    assert_success(&dev.resume());
+    let ids: Vec<u64> = dev.cluster.layout().masters.iter().map(|master| master.id).collect();
+    assert_eq!(ids, [4, 5, 6]);
+    dev.leader().await;
+}
+
+/// A few seconds of noise. Whether it costs an election is the long run's matter: here the drill
+/// must only say how many there were.
+#[tokio::test]
+async fn quiet_leader_counts_elections() {
+    let dev = Dev::start(3, 1);
+    let dir = dev.dir();
+    let dir = dir.to_str().unwrap();
+    let output = holdfast(&["drill", "quiet-leader", "--for=2secs", "--hogs=1", "--dir", dir]);
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(said.contains(" elections after term "), "{said}{}", errors(&output));
+    assert_eq!(output.status.success(), said.contains(" 0 elections after"), "{said}");
+    assert!(!said.contains(" 0 acknowledged"), "{said}");
+}
+
+/// Two rounds of each drill on agents, one after the other on one cluster.
+#[tokio::test]
+async fn drills_on_agents_find_nothing() {
+    let flags =
+        ["allocation-interval=100ms", "agent-ping-timeout=1secs", "max-agent-ping-timeouts=2"];
+    let flags: Vec<&str> = flags.iter().flat_map(|flag| ["--master-flag", flag]).collect();
+    let dev = Dev::start_with(3, 2, &flags);
+    let dir = dev.dir();
+    let dir = dir.to_str().unwrap();
+    for drill in [
+        "agent-kill-mid-operation",
+        "agent-reboot",
+        "agent-partition",
+        "stale-checkpoint",
+        "masters-wiped",
+        "disk-full",
+    ] {
+        let output = holdfast(&["drill", drill, "--rounds=2", "--dir", dir]);
+        let table = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{drill}: {table}{}", errors(&output));
+        assert!(table.contains(" 0 violations"), "{drill}: {table}");
+    }
+}
+
+/// A few seconds of storm, with a report.
+#[tokio::test]
+async fn storm_finds_nothing() {
+    let dev = Dev::start_with(3, 3, &["--master-flag", "allocation-interval=100ms"]);
+    let report = dev.dir().join("report.html");
+    let output = storm(&dev, &report);
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{said}{}", errors(&output));
+    assert!(said.contains(" operations checked, 0 violations"), "{said}");
+    let page = fs::read_to_string(&report).unwrap();
+    assert!(page.contains("Nothing was lost") && page.contains("<svg"), "{page}");
+}
+
+/// Ctrl-C once left a storm's lines cut, and was not heard at all by a run with its own cluster.
+#[tokio::test]
+async fn interrupted_run_leaves_the_cluster_in_order() {
+    let dev = Dev::start(3, 1);
+    let dir = dev.dir();
+    let mut run = command(&["drill", "run", "leader-hunt", "storm", "--minutes=60", "--dir"]);
+    let run = run.arg(&dir).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    wait::until("the first kill", DEADLINE, async || {
+        let is_whole = dev.cluster.members().all(|member| dev.cluster.is_alive(member));
+        if is_whole { Err("all live".to_owned()) } else { Ok(()) }
+    })
+    .await
+    .unwrap();
+    process::signal(run.id(), Signal::INT).unwrap();
+    let output = run.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(said.contains(" checked, 0 violations") && !said.contains("storm:"), "{said}");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(errors(&output).contains("drill run: interrupted"), "{}", errors(&output));
+    assert_eq!(dev.read("/api/v1/reservations").await, Value::Array(Vec::new()));
+}
+
+/// Somebody takes reserved disk away behind the drill's back, as a master would that loses what it
+/// acknowledged: the drill must say so.
+#[tokio::test(flavor = "multi_thread")]
+async fn planted_loss_is_reported() {
+    let dev = Dev::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
+    let report = dev.dir().join("report.html");
+    let output = std::thread::scope(|scope| {
+        let drill = scope.spawn(|| storm(&dev, &report));
+        tokio::task::block_in_place(|| {
+            tokio::runtime::Handle::current().block_on(take_away(&dev));
+        });
+        drill.join().unwrap()
+    });
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{said}{}", errors(&output));
+    assert!(said.contains("violation: "), "{said}");
+    let page = fs::read_to_string(&report).unwrap();
+    assert!(page.contains("What did not hold"), "{page}");
+}
+
+fn storm(dev: &Dev, report: &Path) -> Output {
+    let (dir, report) = (dev.dir(), report.to_str().unwrap());
+    let dir = dir.to_str().unwrap();
+    holdfast(&["drill", "run", "storm", "--minutes=0.1", "--dir", dir, "--report", report])
+}
+
+/// Unreserves a part of what a drill has reserved, as soon as there is any.
+async fn take_away(dev: &Dev) {
+    wait::until("disk of a drill", DEADLINE, async || {
+        for address in dev.cluster.masters() {
+            let Ok(slaves) = dev.client.get(&address, "/slaves").await else { continue };
+            let reserved = slaves["slaves"].as_array().into_iter().flatten().find_map(|slave| {
+                let all = slave["reserved_resources_full"]["drill"].as_array()?;
+                // The bank's disk, which no customer takes out.
+                let plain = all.iter().find(|held| {
+                    held["disk"].is_null() && held["scalar"]["value"].as_f64() > Some(100.0)
+                })?;
+                Some((slave["id"].as_str()?.to_owned(), plain.clone()))
+            });
+            let Some((agent, mut disk)) = reserved else { continue };
+            disk["scalar"]["value"] = 1.into();
+            let call = operator_call(&agent, "UNRESERVE_RESOURCES", &[disk]);
+            if dev.client.call(&address, &call).await == Outcome::Accepted {
+                return Ok(());
+            }
+        }
+        Err("nothing is reserved".to_owned())
+    })
+    .await
+    .unwrap();
+}
+
+/// Each bench measures something, leaves nothing behind, and fails no call.
+#[tokio::test]
+async fn benches_of_calls_leave_everything_as_it_was() {
+    let dev = Dev::start(3, 2);
+    let dir = dev.dir();
+    let measured = |arguments: &str| {
+        let arguments: Vec<&str> = arguments.split(' ').collect();
+        let own = ["bench", arguments[0], "-o", "json", "--dir", dir.to_str().unwrap()];
+        let output = holdfast(&[&own[..], &arguments[1..]].concat());
+        serde_json::from_slice::<Value>(&output.stdout)
+            .unwrap_or_else(|_| panic!("{arguments:?}: {}", errors(&output)))
+    };
+    for arguments in [
+        "reserve --seconds 1 --clients 1,4 --agents 2 --distinct --reservations 10",
+        "reserve --seconds 1 --clients 2 --batch 20 --checkpointed",
+        "reserve --seconds 1 --clients 2 --batch 20 --stream",
+        "reserve --seconds 1 --clients 2 --batch 20 --stream --transaction --checkpointed",
+        "read --seconds 1 --clients 4",
+        "read --seconds 1 --clients 4 --stale",
+    ] {
+        let runs = measured(arguments);
+        for run in runs.as_array().unwrap() {
+            assert!(run["operations"].as_u64() > Some(0), "{arguments}: {run}");
+            assert_eq!(run["errors"], 0, "{arguments}: {run}");
+            assert!(run["server_cpu_us"].is_number(), "{arguments}: {run}");
+        }
+        assert_eq!(runs.as_array().unwrap().len(), 1 + usize::from(arguments.contains("1,4")));
+    }
+    for batch in [1, 5] {
+        let heard =
+            measured(&format!("events --seconds 1 --subscribers 9 --rate 120 --batch {batch}"));
+        assert!(heard["events"] == 120 && heard["lost"] == 0, "{heard}");
+        assert!(heard["p99_ms"].as_f64() > Some(0.0), "no event had a time: {heard}");
+    }
+    let runs = measured("failover --rounds 1");
+    let ways: Vec<&Value> = runs.as_array().unwrap().iter().map(|run| &run["leader_is"]).collect();
+    assert_eq!(ways, ["killed", "frozen", "stopped", "transferred"]);
+    for run in runs.as_array().unwrap() {
+        assert_eq!(run["gaps_ms"].as_array().unwrap().len(), 1, "{run}");
+        // Masters hold what meets a change of leader for a second; a busy machine may need more.
+        let is_too_busy = run["worst_ms"].as_f64() >= Some(1000.0);
+        assert!(run["failed"] == 0 || is_too_busy, "{run}");
+    }
+    let leader = dev.leader_address().await;
+    let held = dev.client.get(&leader, "/api/v1/reservations").await.unwrap();
+    assert_eq!(held, Value::Array(Vec::new()));
+}
+
+/// The emulated agents get all they should, and come back to another leader.
+#[tokio::test]
+async fn s02_a_herd_of_agents_comes_back_without_a_log_entry() {
+    let dev = Dev::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
+    let dir = dev.dir();
+    let counts = ["--count=20", "--reservations=2", "--tasks=2", "--frameworks=3"];
+    let output =
+        holdfast(&[&["bench", "agents", "--dir", dir.to_str().unwrap()][..], &counts].concat());
+    let numbers = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{numbers}{}", errors(&output));
+    // An agent of a busy machine may have come back more than once; none has changed.
+    for line in [
+        "offers to 3 frameworks",
+        "40 tasks run",
+        "20 agents registered again",
+        "new_or_changed: 0",
+    ] {
+        assert!(numbers.contains(line), "{line}: {numbers}");
+    }
+}
+
+#[tokio::test]
+async fn the_framework_of_the_bench_follows_the_leader() {
+    let dev = Dev::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
+    let (dir, masters) = (dev.dir(), dev.cluster.masters().join(","));
+    let mut bench = command(&["bench", "agents", "--count=20", "--reservations=0", "--tasks=20"]);
+    bench.arg("--dir").arg(dir).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let bench = bench.spawn().unwrap();
+    wait::until("the framework is there", DEADLINE, async || {
+        let all = dev.client.get(&dev.leader_address().await, "/frameworks").await?;
+        all["frameworks"].get(0).map(drop).ok_or_else(|| all.to_string())
+    })
+    .await
+    .unwrap();
+    assert_success(&holdfast(&["--master", &masters, "server", "transfer-leader"]));
+    let output = bench.wait_with_output().unwrap();
+    let numbers = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{numbers}{}", errors(&output));
+    assert!(numbers.contains("400 tasks run"), "{numbers}");
+}

@@ -1,0 +1,84 @@
+//! Lists of the command line against a live cluster: what is selected, in which order and form,
+//! and that they can be watched.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+
+use chaos::cluster::process;
+use chaos::cluster::process::Signal;
+use serde_json::{Value, json};
+
+use crate::cli::operator::Operator;
+use crate::support::harness::{Dev, ROLE, command};
+
+/// One of two agents, with a reservation and a volume on it.
+struct Holder {
+    /// The end of its id.
+    agent: String,
+    reservation: String,
+}
+
+/// Gives both agents a reservation and a volume; the first one the larger.
+fn furnish(operator: &Operator) -> Vec<Holder> {
+    let agents = operator.json("agent list");
+    let agents = agents.as_array().unwrap().iter().zip([("prod", 512), ("test", 64)]);
+    let furnished = agents.map(|(agent, (label, mb))| {
+        let agent = agent["id"].as_str().unwrap().rsplit('-').next().unwrap().to_owned();
+        operator.text(&format!(
+            "--principal ops reservation create --agent {agent} --role {ROLE} \
+             --resources disk:{mb} --label env={label}"
+        ));
+        let size = mb / 2;
+        operator.text(&format!(
+            "volume create --agent {agent} --role {ROLE} --id {label} --size {size} --path data \
+             --wait"
+        ));
+        let held = operator.json(&format!("reservation list --field agent_id={agent}"));
+        assert_eq!(held.as_array().unwrap().len(), 1, "{held:#}");
+        Holder { agent, reservation: held[0]["reservation_id"].as_str().unwrap().to_owned() }
+    });
+    furnished.collect()
+}
+
+#[tokio::test]
+async fn lists_are_selected_and_sorted() {
+    let dev = Dev::start(1, 2);
+    let operator = Operator::of(&dev);
+    let holders = furnish(&operator);
+    let ids = |line: &str| -> Vec<Value> {
+        let list = operator.json(line);
+        list.as_array().unwrap().iter().map(|entry| entry["id"].clone()).collect()
+    };
+    assert_eq!(ids("volume list --sort-by mb"), [json!("test"), json!("prod")]);
+    assert_eq!(ids("volume list --label env=prod"), [json!("prod")]);
+    let agent = &holders[1].agent;
+    assert_eq!(ids(&format!("volume list --field agent_id={agent}")), [json!("test")]);
+    assert_eq!(ids("volume list --field role=nobody"), [] as [Value; 0]);
+    assert_eq!(operator.code("volume list --field rol=ads"), 1);
+    assert_eq!(operator.code("volume list --sort-by size"), 2);
+    let done = "operation list --field type=CREATE --field state=OPERATION_FINISHED";
+    assert_eq!(operator.json(done).as_array().unwrap().len(), 2);
+    assert_eq!(ids("operation list --field type=CREATE --field state=finished").len(), 2);
+    assert_eq!(ids(&format!("agent list --field id={agent}")).len(), 1);
+    let yaml = operator.text("-o yaml volume list --label env=prod");
+    assert!(yaml.starts_with("---\n- ") && yaml.contains("\n  id: prod\n"), "{yaml}");
+
+    // The first letters of a reservation's id are enough.
+    let short = &holders[0].reservation[..12];
+    let said = operator.text(&format!("reservation delete {short} --dry-run"));
+    assert!(said.contains(&holders[0].agent) && said.contains("- disk"), "{said}");
+}
+
+#[tokio::test]
+async fn a_list_is_watched_until_ctrl_c() {
+    let dev = Dev::start(1, 1);
+    let masters = dev.cluster.masters().join(",");
+    let arguments = ["--master", &masters, "agent", "list", "--watch", "100ms"];
+    let mut watching = command(&arguments).stdout(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(watching.stdout.take().unwrap()).lines();
+    // The reader stays: without one the command ends by itself.
+    let mut headers = lines.map(Result::unwrap).filter(|line| line.starts_with("ID "));
+    assert_eq!(headers.by_ref().take(3).count(), 3);
+    process::signal(watching.id(), Signal::INT).unwrap();
+    assert!(watching.wait().unwrap().success());
+}

@@ -1,0 +1,82 @@
+//! What processes log, for programs that read it.
+
+use std::fs;
+
+use chaos::client::wait;
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+use serde_json::{Value, json};
+
+use crate::support::harness::{
+    DEADLINE, Dev, assert_success, command, errors, holdfast, reserved, volume,
+};
+
+#[tokio::test]
+async fn lines_are_json_on_request_and_name_their_term() {
+    let mut dev = Dev::start(1, 1);
+    let dir = format!("--dir={}", dev.dir().display());
+    assert_success(&holdfast(&["dev", "stop", &dir]));
+    dev.cluster.members().for_each(|member| fs::remove_file(dev.cluster.log(member)).unwrap());
+    let start =
+        |form| command(&["dev", "--detach", &dir]).env("HOLDFAST_LOG_FORMAT", form).output();
+    let refused = start("xml").unwrap();
+    assert_eq!(refused.status.code(), Some(2), "{}", errors(&refused));
+    assert_success(&start("json").unwrap());
+
+    assert_success(&dev.resume());
+    dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await.expect("disk", 202, "");
+    dev.call(0, "CREATE_VOLUMES", &[volume("v1", 64.0)]).await.expect("v1", 202, "");
+    let line = |member, words: &str| {
+        let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
+        let mut lines = log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        lines.find(|line| line["message"].as_str().unwrap().contains(words)).expect(words)
+    };
+    let term = &dev.read("/api/v1/server").await["term"];
+    assert_eq!(&line(Member::Master(0), "is back")["term"], term);
+    let created = line(Member::Agent(0), "volume created");
+    assert_eq!(&created["span"]["term"], term);
+    assert_eq!(created["span"]["agent_id"], dev.agent_id(0).await);
+}
+
+#[tokio::test]
+async fn agents_that_leave_in_order_do_not_warn() {
+    let dev = Dev::start(1, 3);
+    assert_success(&holdfast(&["dev", "stop", &format!("--dir={}", dev.dir().display())]));
+    for agent in 0..3 {
+        let log = fs::read_to_string(dev.cluster.log(Member::Agent(agent))).unwrap();
+        let (_, last) = log.split_once("the agent stops").unwrap();
+        assert!(!last.contains("WARN"), "{last}");
+    }
+}
+
+/// The log of a process, once these words stand in it.
+async fn log_with(dev: &Dev, member: Member, words: &str) -> String {
+    let look = async || {
+        let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
+        if log.contains(words) { Ok(log) } else { Err("not yet".to_owned()) }
+    };
+    wait::until(words, DEADLINE, look).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_leader_says_that_it_has_lost_its_majority() {
+    let dev = Dev::start(3, 0);
+    let leader = Member::Master(dev.leader().await);
+    for other in dev.cluster.members().filter(|member| *member != leader) {
+        dev.cluster.signal(other, Signal::KILL).unwrap();
+    }
+    log_with(&dev, leader, "no majority of the masters answers").await;
+}
+
+#[tokio::test]
+async fn a_label_begins_no_line() {
+    let dev = Dev::start(1, 1);
+    for (kind, mut resource) in
+        [("RESERVE_RESOURCES", reserved("disk", 64.0)), ("CREATE_VOLUMES", volume("v1", 64.0))]
+    {
+        resource["reservations"][0]["labels"] = json!({"labels": [{"key": "a\nforged"}]});
+        dev.call(0, kind, &[resource]).await.expect(kind, 202, "");
+    }
+    let log = log_with(&dev, Member::Master(0), "forged").await;
+    assert!(log.contains(r"a\nforged") && !log.contains("\nforged"), "{log}");
+}

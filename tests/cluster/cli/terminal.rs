@@ -1,0 +1,233 @@
+//! What somebody at a terminal has, and a pipe has not: colours, a line that tells what goes on,
+//! and command lines that the shell completes with what the cluster has.
+
+use std::io::{Read as _, Write as _};
+use std::process::{Child, Command, Stdio};
+
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+use serde_json::{Value, json};
+
+use crate::cli::operator::Operator;
+use crate::support::harness::{
+    Dev, ROLE, assert_success, command, errors, holdfast, reserved, volume, without_flags,
+};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_holdfast");
+
+/// Where a shell looks for programs: first for the built one.
+fn path() -> String {
+    let folder = PROGRAM.trim_end_matches("/holdfast");
+    format!("{folder}:{}", std::env::var("PATH").unwrap_or_default())
+}
+
+/// A terminal in which a command runs.
+struct Terminal {
+    child: Child,
+    /// What it has shown.
+    shown: String,
+}
+
+impl Terminal {
+    /// None where `script`, which makes terminals, is missing; a run says so in one line.
+    fn open(line: &str) -> Option<Self> {
+        let mut command = Command::new("script");
+        // What never shows up is not waited for for ever.
+        let line = format!("timeout --foreground 120 {line}");
+        without_flags(&mut command).args(["-qec", &line, "/dev/null"]);
+        command.env("TERM", "xterm").env_remove("NO_COLOR");
+        command.env("PATH", path());
+        match command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn() {
+            Ok(child) => Some(Self { child, shown: String::new() }),
+            Err(error) => {
+                test_support::skip(format!("needs script: {error}"));
+                None
+            }
+        }
+    }
+
+    fn press(&mut self, keys: &str) {
+        self.child.stdin.as_mut().unwrap().write_all(keys.as_bytes()).unwrap();
+    }
+
+    /// Waits until it shows something more; false when it ended before.
+    fn shows(&mut self, text: &str) -> bool {
+        let begun = self.shown.len();
+        let mut bytes = [0; 4096];
+        while !self.shown[begun..].contains(text) {
+            let count = self.child.stdout.as_mut().unwrap().read(&mut bytes).unwrap();
+            if count == 0 {
+                return false;
+            }
+            self.shown.push_str(&String::from_utf8_lossy(&bytes[..count]));
+        }
+        true
+    }
+}
+
+impl Drop for Terminal {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.child.kill();
+        self.child.wait().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn colours_are_for_terminals() {
+    let dev = Dev::start(1, 1);
+    let masters = dev.cluster.masters().join(",");
+    let list = ["--master", &masters, "agent", "list"];
+    let piped = |variable: &str| {
+        let mut command = command(&list);
+        command.env_remove("NO_COLOR").env_remove("CLICOLOR_FORCE").env(variable, "1");
+        let output = command.output().unwrap();
+        assert_success(&output);
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert!(!piped("NO_COLOR").contains('\x1b') && !piped("UNRELATED").contains('\x1b'));
+    assert!(piped("CLICOLOR_FORCE").contains('\x1b'));
+    let line = format!("holdfast {}", list.join(" "));
+    let Some(mut terminal) = Terminal::open(&line) else { return };
+    assert!(terminal.shows("active\x1b"), "{}", terminal.shown);
+    let Some(mut terminal) = Terminal::open(&format!("env NO_COLOR=1 {line}")) else { return };
+    assert!(!terminal.shows("active\x1b"), "{}", terminal.shown);
+    assert!(terminal.shown.contains("active"), "{}", terminal.shown);
+}
+
+#[tokio::test]
+async fn tables_fit_80_columns() {
+    let dev = Dev::start_with(1, 1, &["--master-flag=audit-trail-mb=1"]);
+    let (operator, long) = (Operator::of(&dev), "long".repeat(25));
+    let wanted = format!("--role {long} --resources cpus:1;mem:64;disk:64");
+    let volume = format!("--agent S0 --role {long} --id {long}");
+    operator.text(&format!("reservation create --agent S0 {wanted}"));
+    operator.text(&format!("volume create {volume} --size 8 --path {long} --wait"));
+    operator.text(&format!("weight set {long}=2"));
+    operator.text(&format!("purge label {long} --yes"));
+    let nouns = "agent reservation volume operation framework task role quota weight purge \
+                 server audit";
+    let others = [
+        "status".to_owned(),
+        "maintenance status".to_owned(),
+        format!("purge role {long} --dry-run"),
+        "explain reservation --role ads --resources cpus:999".to_owned(),
+    ];
+    for line in nouns.split(' ').map(|noun| format!("{noun} list")).chain(others) {
+        let master = &dev.cluster.masters()[0];
+        let typed = format!("stty cols 80 && NO_COLOR=1 holdfast --master {master} {line}");
+        let Some(mut terminal) = Terminal::open(&format!("{typed} && echo DONE")) else { return };
+        assert!(terminal.shows("DONE"), "{line}: {}", terminal.shown);
+        let widest = terminal.shown.lines().map(|shown| shown.chars().count()).max();
+        assert!(widest <= Some(80), "{line}:\n{}", terminal.shown);
+    }
+}
+
+#[tokio::test]
+async fn what_takes_long_is_told() {
+    let dev = Dev::start(1, 1);
+    let agent = dev.agent_id(0).await;
+    let operator = Operator::of(&dev);
+    // It stands still: what is reserved stays pending.
+    dev.cluster.signal(Member::Agent(0), Signal::STOP).unwrap();
+    let line = format!("reservation create --agent {agent} --role {ROLE} --resources cpus:1");
+    let id = operator.json(&line)["operation_id"].as_str().unwrap().to_owned();
+    let masters = dev.cluster.masters().join(",");
+    let wait = ["--master", &masters, "operation", "wait", &id, "--timeout"];
+    let terminal = Terminal::open(&format!("holdfast {} 10mins", wait.join(" ")));
+    let told = terminal.is_none_or(|mut terminal| terminal.shows(&format!("{id} is pending (")));
+    let piped = holdfast(&[&wait[..], &["1s"]].concat());
+    dev.cluster.signal(Member::Agent(0), Signal::CONT).unwrap();
+    assert!(told);
+    assert_eq!(piped.status.code(), Some(4));
+    assert_eq!(errors(&piped).lines().count(), 1, "{}", errors(&piped));
+}
+
+#[tokio::test]
+async fn a_shell_completes_what_the_cluster_has() {
+    let dev = Dev::start(1, 1);
+    let operator = Operator::of(&dev);
+    operator.text(&format!("reservation create --agent S0 --role {ROLE} --resources disk:64"));
+    operator.text(&format!(
+        "volume create --agent S0 --role {ROLE} --id v1 --size 32 --path data --wait"
+    ));
+    let masters = dev.cluster.masters().join(",");
+    let offered = |line: &str| -> Vec<String> {
+        let asked = ["__complete", "holdfast", "--master", &masters].into_iter();
+        let output = holdfast(&asked.chain(line.split(' ')).collect::<Vec<_>>());
+        assert_success(&output);
+        let text = String::from_utf8(output.stdout).unwrap();
+        text.lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect()
+    };
+    let agent = dev.agent_id(0).await;
+    assert_eq!(offered("agent inspect "), ["S0"]);
+    assert_eq!(offered(&format!("agent drain {}", &agent[..4])), [agent]);
+    assert_eq!(offered("volume inspect v"), ["v1"]);
+    assert_eq!(offered("volume create --id "), [] as [&str; 0]);
+    assert_eq!(offered("quota set "), [ROLE]);
+    assert_eq!(offered("server promote "), ["1"]);
+    let operations = operator.json("operation list");
+    let operations = operations.as_array().unwrap().iter().map(|entry| &entry["operation_id"]);
+    let offered_operations = offered("operation wait ");
+    assert_eq!(offered_operations.iter().collect::<Vec<_>>(), operations.collect::<Vec<&Value>>());
+    assert_eq!(offered("reservation delete rsv-").len(), 1);
+    assert_eq!(offered("statu"), ["status"]);
+    // Nobody answers, and nobody complains.
+    let output =
+        holdfast(&["__complete", "holdfast", "--master=127.0.0.1:1", "volume", "inspect", "v"]);
+    assert!(output.status.success() && output.stdout.is_empty() && output.stderr.is_empty());
+
+    // The same by the key, in a real one. It breaks the address at its colon.
+    let Some(mut shell) = Terminal::open("env 'PS1=ready> ' bash --norc --noprofile -i") else {
+        return;
+    };
+    assert!(shell.shows("ready> "));
+    shell.press("source <(holdfast completion bash)\n");
+    assert!(shell.shows("ready> "));
+    shell.press(&format!("holdfast --master {masters} ag\tinsp\t\t\n"));
+    assert!(shell.shows("unreserved"), "{}", shell.shown);
+}
+
+#[tokio::test]
+async fn control_characters_of_a_label_are_escaped_everywhere() {
+    const LABEL: &str = "x\x1b[31mRED\x1b]0;T\x07\u{9b}\u{202e}\r\nFORGED 1";
+    const ESCAPED: &str = r"x\u001b[31mRED\u001b]0;T\u0007\u009b\u202e\r\nFORGED 1";
+    let dev = Dev::start(1, 1);
+    let mut resources = [reserved("disk", 64.0), volume("v1", 64.0)];
+    for (kind, resource) in ["RESERVE_RESOURCES", "CREATE_VOLUMES"].iter().zip(&mut resources) {
+        resource["reservations"][0]["labels"] = json!({"labels": [{"key": "k", "value": LABEL}]});
+        dev.call(0, kind, std::slice::from_ref(resource)).await.expect(kind, 202, "");
+    }
+    let check = |what: &str, text: &str| {
+        let is_raw = |c: char| (c.is_control() && c != '\n') || c == '\u{202e}';
+        assert!(text.contains(ESCAPED) && !text.contains(is_raw), "{what}: {text:?}");
+        assert!(!text.contains("\nFORGED"), "{what}: {text:?}");
+    };
+    let master = &dev.cluster.masters()[0];
+    let run = |line: &str| {
+        let mut command = command(&["--master", master]);
+        command.args(line.split(' ')).env("NO_COLOR", "1").stdout(Stdio::piped());
+        command
+    };
+    let volume = format!("--agent S0 --role {ROLE} --id v1");
+    for line in [
+        "reservation list -o wide".to_owned(),
+        "reservation list -o json".to_owned(),
+        format!("volume destroy {volume} --dry-run"),
+        format!("volume grow {volume} --by 9999"),
+    ] {
+        let output = run(&line).output().unwrap();
+        check(&line, &String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
+    }
+    for line in ["events --after 1", "events --after 1 -o json", "reservation list -o wide --watch"]
+    {
+        let mut endless = Terminal { child: run(line).spawn().unwrap(), shown: String::new() };
+        assert!(endless.shows("FORGED 1"), "{line}");
+        check(line, &endless.shown);
+    }
+    let listed = Operator::of(&dev).json("reservation list");
+    assert!(listed.to_string().contains(&json!(LABEL).to_string()), "{listed}");
+    // The logging library has escapes of its own for some characters of a message.
+    let log = std::fs::read_to_string(dev.cluster.log(Member::Master(0))).unwrap();
+    check("log", &log.replace(r"\x", r"\u00").replace(r"\u{9b}", r"\u009b"));
+}

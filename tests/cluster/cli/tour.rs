@@ -1,0 +1,220 @@
+//! The tour of the guide, replayed: each command of the page in its order, by a shell, against a
+//! fresh cluster. What the page shows below a command must come, but for times and versions. Ids
+//! are other ones, and the same ones wherever the page has the same.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+
+use regex::{Captures, Regex};
+
+use crate::support::harness::{Dev, free_port, without_flags};
+
+/// Ports on the page: of masters, of agents, between masters.
+const PORTS: [u16; 10] = [5050, 5051, 5052, 5053, 5061, 5062, 6050, 6051, 6052, 6053];
+/// The page speaks to whoever leads: a busy machine must not change that.
+const ELECTION_TIMEOUT: &str = "2s";
+/// Seconds after which a shell is ended, with all that it started: the page has loops that wait.
+const SHELL_SECONDS_MAX: &str = "300";
+
+/// What is different each time, and what is compared in its place.
+const PASSING: [(&str, &str); 8] = [
+    (r"entry \d+", "entry INDEX"),
+    (r"date: .*", "date: DATE"),
+    (r#"etag: "\d+""#, "etag: VERSION"),
+    (r"agent\d/", "agentN/"),
+    // Any of the masters may lead.
+    (r"127\.0\.0\.1:505\d", "MASTER"),
+    (r"(?m)^(\d) +(?:leader|follower) +MASTER +\d+ +\d+ +[0-9a-f]{12}$", "$1 ROLE MASTER"),
+    // Not every jq keeps it.
+    (r":(\d+)\.0\b", ":$1"),
+    // As wide as what stands in the column.
+    (r" {2,}", "  "),
+];
+
+/// Ids of agents, reservations and operations.
+const IDS: &str = r"[a-z2-7]{19}-S\d+|rsv-[0-9a-f]{24}|\b\d+-\d+\b";
+
+/// What a shell prints when a command has ended.
+const END: &str = "--- the command has ended";
+
+/// A command of the page, and what stands below it.
+#[derive(Debug, PartialEq, Eq)]
+struct Step {
+    command: String,
+    promised: String,
+}
+
+/// All commands of a page. One goes on over several lines while a quote is open.
+fn steps(page: &str) -> Vec<Step> {
+    let mut steps: Vec<Step> = Vec::new();
+    let blocks = page.split("```").skip(1).step_by(2);
+    // The first line names the language.
+    for line in blocks.flat_map(|block| block.lines().skip(1)) {
+        let is_open = steps.last().is_some_and(|step| step.command.matches('\'').count() % 2 == 1);
+        if let Some(command) = line.strip_prefix("$ ").filter(|_| !is_open) {
+            steps.push(Step { command: command.to_owned(), promised: String::new() });
+        } else if let Some(step) = steps.last_mut() {
+            let text = if is_open { &mut step.command } else { &mut step.promised };
+            text.push('\n');
+            text.push_str(line);
+        }
+    }
+    steps
+}
+
+/// What a page says, beside what a cluster says.
+struct Comparison {
+    port: u16,
+    passing: Vec<(Regex, &'static str)>,
+    ids: Regex,
+    /// Ids of the cluster by those of the page.
+    known: BTreeMap<String, String>,
+}
+
+impl Comparison {
+    fn new(port: u16) -> Self {
+        let passing = PASSING.map(|(form, word)| (Regex::new(form).unwrap(), word));
+        let ids = Regex::new(IDS).unwrap();
+        Self { port, passing: passing.into(), ids, known: BTreeMap::new() }
+    }
+
+    /// Pairs of an address on the page and one of the cluster.
+    fn addresses(&self) -> impl Iterator<Item = (String, String)> + use<> {
+        let port = self.port;
+        let pair = move |page: u16| {
+            (format!("127.0.0.1:{page}"), format!("127.0.0.1:{}", port + page - PORTS[0]))
+        };
+        PORTS.into_iter().map(pair)
+    }
+
+    /// A command of the page, as it is for this cluster.
+    fn here(&self, command: &str) -> String {
+        let command = self.with_known_ids(command);
+        self.addresses().fold(command, |command, (page, here)| command.replace(&page, &here))
+    }
+
+    /// Whether a command said what the page promises. Takes new ids as they come.
+    fn check(&mut self, step: &Step, said: &str) {
+        let said =
+            self.addresses().fold(said.to_owned(), |said, (page, here)| said.replace(&here, &page));
+        let (promised, said) = (self.lasting(&step.promised), self.lasting(&said));
+        for (page, here) in self.ids.find_iter(&promised).zip(self.ids.find_iter(&said)) {
+            self.known.entry(page.as_str().to_owned()).or_insert(here.as_str().to_owned());
+        }
+        assert_eq!(said, self.with_known_ids(&promised), "$ {}", step.command);
+    }
+
+    fn lasting(&self, text: &str) -> String {
+        let text = text.replace('\r', "");
+        let passing = self.passing.iter();
+        passing.fold(text.trim().to_owned(), |text, (form, word)| {
+            form.replace_all(&text, *word).into_owned()
+        })
+    }
+
+    fn with_known_ids(&self, text: &str) -> String {
+        let here =
+            |id: &Captures<'_>| self.known.get(&id[0]).map_or(&id[0], String::as_str).to_owned();
+        self.ids.replace_all(text, here).into_owned()
+    }
+}
+
+/// A shell that keeps its variables from one command to the next.
+struct Shell {
+    process: Child,
+    input: ChildStdin,
+    output: BufReader<ChildStdout>,
+}
+
+impl Shell {
+    /// In a folder, where the program is called `holdfast`, as on the page.
+    fn start(folder: &Path, port: u16) -> Self {
+        let programs = folder.join("bin");
+        fs::create_dir(&programs).unwrap();
+        symlink(env!("CARGO_BIN_EXE_holdfast"), programs.join("holdfast")).unwrap();
+        let path = env::var("PATH").unwrap();
+        let mut command = Command::new("timeout");
+        without_flags(&mut command)
+            .args([SHELL_SECONDS_MAX, "bash"])
+            .env("HOLDFAST_ELECTION_TIMEOUT", ELECTION_TIMEOUT)
+            .env("PATH", format!("{}:{path}", programs.display()))
+            .env("HOLDFAST_MASTER", format!("127.0.0.1:{port}"))
+            .current_dir(folder)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut process = command.spawn().unwrap();
+        let input = process.stdin.take().unwrap();
+        let output = BufReader::new(process.stdout.take().unwrap());
+        let mut shell = Self { process, input, output };
+        shell.run("exec 2>&1; trap 'jobs -rp | xargs -r kill' EXIT");
+        shell
+    }
+
+    /// What a command prints.
+    fn run(&mut self, command: &str) -> String {
+        writeln!(self.input, "{command}\nprintf '\\n%s\\n' '{END}'").unwrap();
+        let mut said = String::new();
+        while !said.ends_with(&format!("\n{END}\n")) {
+            let count = self.output.read_line(&mut said).unwrap();
+            assert!(count > 0, "the shell has ended: $ {command}\n{said}");
+        }
+        said.replace(END, "")
+    }
+
+    fn end(self) {
+        let Self { mut process, input, .. } = self;
+        drop(input);
+        assert!(process.wait().unwrap().success());
+    }
+}
+
+/// Replays a part of the page, with its first port at `port`. Only where its tools are installed;
+/// without them a run says so in one line.
+fn replay(heading: &str, folder: &Path, port: u16) {
+    for tool in ["bash", "curl", "jq", "openssl"] {
+        if let Err(error) = Command::new(tool).arg("--version").output() {
+            test_support::skip(format!("needs {tool}: {error}"));
+            return;
+        }
+    }
+    let page = include_str!("../../../docs/tour.md");
+    let steps = steps(page.split("\n## ").find(|part| part.starts_with(heading)).unwrap());
+    assert!(steps.len() > 10, "the commands are not where this test looks: {steps:#?}");
+    let mut shell = Shell::start(folder, port);
+    let mut comparison = Comparison::new(port);
+    for step in &steps {
+        let said = shell.run(&comparison.here(&step.command));
+        comparison.check(step, &said);
+    }
+    shell.end();
+}
+
+#[tokio::test]
+async fn the_tour_with_curl_is_true() {
+    let dev =
+        Dev::start_with(3, 2, &[&format!("--master-flag=election-timeout={ELECTION_TIMEOUT}")]);
+    let folder = tempfile::tempdir().unwrap();
+    symlink(dev.dir(), folder.path().join("holdfast-dev")).unwrap();
+    replay("With curl", folder.path(), dev.port);
+}
+
+#[test]
+fn the_tour_of_a_secured_cluster_is_true() {
+    replay("A secured cluster", tempfile::tempdir().unwrap().path(), free_port());
+}
+
+#[test]
+fn commands_end_with_their_quotes() {
+    let page =
+        "Text `$ no`\n```text\n$ echo 'a\nb'\na\nb\n\n$ true\n```\nand\n```text\n$ x\ny\n```\n";
+    let step = |command: &str, promised: &str| Step {
+        command: command.to_owned(),
+        promised: promised.to_owned(),
+    };
+    assert_eq!(steps(page), [step("echo 'a\nb'", "\na\nb\n"), step("true", ""), step("x", "\ny")]);
+}

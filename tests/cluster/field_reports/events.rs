@@ -1,0 +1,297 @@
+//! Field reports about streams of events, H05 and H07: whoever does not read costs nothing, and
+//! whoever does knows everything.
+
+use std::collections::BTreeMap;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use chaos::client::wait;
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+use proto::recordio::Decoder;
+use resources::format::wire::ResourceForm;
+use resources::resource::Resource;
+use resources::set::Resources;
+use serde_json::{Value, json};
+
+use crate::support::harness::{DEADLINE, Dev};
+use crate::support::scheduler::{Framework, launch, plain, reserved_for, volume_for};
+
+/// What a reader knows who had the state once and heard every event since.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Mirror {
+    agents: BTreeMap<String, Resources>,
+    /// Whether each framework is connected.
+    frameworks: BTreeMap<String, bool>,
+    tasks: BTreeMap<(String, String), String>,
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_else(|| panic!("no text: {value}")).to_owned()
+}
+
+fn set(list: &Value) -> Resources {
+    let resources = list.as_array().into_iter().flatten().map(|json| {
+        let form: ResourceForm = serde_json::from_value(json.clone()).unwrap();
+        Resource::try_from(form).unwrap()
+    });
+    resources.collect()
+}
+
+impl Mirror {
+    fn of(state: &Value) -> Self {
+        let mut mirror = Self::default();
+        for agent in state["get_agents"]["agents"].as_array().unwrap() {
+            mirror.take_agent(agent);
+        }
+        for framework in state["get_frameworks"]["frameworks"].as_array().unwrap() {
+            mirror.take_framework(framework);
+        }
+        for list in ["tasks", "unreachable_tasks", "completed_tasks"] {
+            for task in state["get_tasks"][list].as_array().unwrap() {
+                mirror.take_task(task);
+            }
+        }
+        mirror
+    }
+
+    fn take_agent(&mut self, agent: &Value) {
+        let id = text(&agent["agent_info"]["id"]["value"]);
+        self.agents.insert(id, set(&agent["total_resources"]));
+    }
+
+    fn take_framework(&mut self, framework: &Value) {
+        let id = text(&framework["framework_info"]["id"]["value"]);
+        self.frameworks.insert(id, framework["connected"] == true);
+    }
+
+    fn take_task(&mut self, task: &Value) {
+        let name = (text(&task["framework_id"]["value"]), text(&task["task_id"]["value"]));
+        self.tasks.insert(name, text(&task["state"]));
+    }
+
+    fn hear(&mut self, event: &Value) {
+        let kind = text(&event["type"]);
+        let body = &event[kind.to_lowercase()];
+        match kind.as_str() {
+            "AGENT_ADDED" | "AGENT_UPDATED" => self.take_agent(&body["agent"]),
+            "AGENT_REMOVED" => {
+                self.agents.remove(&text(&body["agent_id"]["value"]));
+            }
+            "FRAMEWORK_ADDED" | "FRAMEWORK_UPDATED" => self.take_framework(&body["framework"]),
+            "FRAMEWORK_REMOVED" => {
+                self.frameworks.remove(&text(&body["framework_info"]["id"]["value"]));
+            }
+            "TASK_ADDED" => self.take_task(&body["task"]),
+            "TASK_UPDATED" => {
+                let task_id = text(&body["status"]["task_id"]["value"]);
+                let name = (text(&body["framework_id"]["value"]), task_id);
+                self.tasks.insert(name, text(&body["state"]));
+            }
+            "RESERVATION_UPDATED" | "VOLUME_UPDATED" => {
+                let total = self.agents.get_mut(&text(&body["agent_id"]["value"]));
+                if let Some(total) = total {
+                    total.subtract_all(&set(&body["removed"]));
+                    total.add_all(&set(&body["added"]));
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A mirror with its stream, which goes on wherever somebody leads.
+struct Follower {
+    mirror: Mirror,
+    after: Option<String>,
+    stream: Option<(reqwest::Response, Decoder)>,
+}
+
+impl Follower {
+    /// Hears what is there to be heard until the mirror shows what GET_STATE answers.
+    async fn agrees(&mut self, dev: &Dev, what: &str) {
+        let agreed = wait::until(what, DEADLINE, async || {
+            let state = dev.post("/api/v1", &[], &json!({"type": "GET_STATE"})).await.json();
+            let expected = Mirror::of(&state["get_state"]);
+            while self.mirror != expected {
+                let next = tokio::time::timeout(wait_for_more(), self.hear(dev)).await;
+                if next.is_err() {
+                    return Err(format!("{:#?}\nis not\n{expected:#?}", self.mirror));
+                }
+            }
+            Ok(())
+        });
+        agreed.await.unwrap();
+    }
+
+    async fn hear(&mut self, dev: &Dev) {
+        let Some((stream, decoder)) = &mut self.stream else {
+            let after = self.after.as_ref().map(|after| format!("&after={after}"));
+            let address = dev.leader_address().await;
+            let query = format!("?holdfast_events=true{}", after.unwrap_or_default());
+            let call = json!({"type": "SUBSCRIBE"});
+            let http = reqwest::Client::builder().no_proxy().build().unwrap();
+            let url = format!("http://{address}/api/v1{query}");
+            if let Ok(stream) = http.post(url).json(&call).send().await
+                && stream.status() == 200
+            {
+                self.stream = Some((stream, Decoder::new(64 << 20)));
+            }
+            return;
+        };
+        let Ok(Some(bytes)) = stream.chunk().await else {
+            self.stream = None;
+            return;
+        };
+        for record in decoder.push(&bytes).unwrap() {
+            let event: Value = serde_json::from_slice(&record).unwrap();
+            self.after = Some(text(&event["place"]));
+            match &event["subscribed"]["get_state"] {
+                Value::Null => self.mirror.hear(&event),
+                state => self.mirror = Mirror::of(state),
+            }
+        }
+    }
+}
+
+/// How long nothing may come before the state is asked for again.
+fn wait_for_more() -> std::time::Duration {
+    std::time::Duration::from_millis(300)
+}
+
+/// H07: the state that a reader makes of the events is the one that the masters have, through
+/// every kind of change.
+#[tokio::test(flavor = "multi_thread")]
+async fn h07_a_mirror_of_the_events_is_the_state() {
+    let mut flags = vec!["--agent-resources", "cpus:4;mem:1024;disk:1024"];
+    for flag in ["allocation-interval=50ms", "agent-ping-timeout=1secs"] {
+        flags.extend(["--master-flag", flag]);
+    }
+    flags.extend(["--master-flag", "max-agent-ping-timeouts=2"]);
+    let mut dev = Dev::start_with(3, 2, &flags);
+    let mut follower = Follower { mirror: Mirror::default(), after: None, stream: None };
+    follower.agrees(&dev, "the first state").await;
+
+    let disk = reserved_for("r", "disk", 100.0);
+    let (volume, larger) = (volume_for("r", "v1", 60.0), volume_for("r", "v1", 80.0));
+    dev.call(0, "RESERVE_RESOURCES", std::slice::from_ref(&disk)).await.expect("", 202, "");
+    dev.call(0, "CREATE_VOLUMES", std::slice::from_ref(&volume)).await.expect("", 202, "");
+    let grow = json!({"type": "GROW_VOLUME", "grow_volume": {
+        "agent_id": {"value": dev.agent_id(0).await}, "volume": volume,
+        "addition": reserved_for("r", "disk", 20.0)}});
+    dev.post("/api/v1?wait=checkpointed", &[], &grow).await.expect("grow", 202, "");
+    follower.agrees(&dev, "after reservations").await;
+    dev.call(0, "DESTROY_VOLUMES", std::slice::from_ref(&larger)).await.expect("", 202, "");
+    follower.agrees(&dev, "after a volume is destroyed").await;
+
+    let mut framework = Framework::subscribe(&dev, "r").await;
+    let offer = framework.offers().await[0].clone();
+    let used = [plain("cpus", 0.5), plain("mem", 32.0)];
+    framework.accept(&[&offer], &[launch("t1", &offer, &used, "sleep 1000")]).await;
+    framework.reaches("t1", "TASK_RUNNING").await;
+    follower.agrees(&dev, "with a task").await;
+
+    let leader = Member::Master(dev.leader().await);
+    dev.cluster.signal(leader, Signal::KILL).unwrap();
+    dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
+    follower.agrees(&dev, "under another leader").await;
+    dev.cluster.start(leader).unwrap();
+
+    let agent = Member::Agent(1);
+    dev.cluster.signal(agent, Signal::STOP).unwrap();
+    wait::until("the agent is given up", DEADLINE, async || {
+        let slaves = dev.read("/slaves").await;
+        let away = slaves["unreachable_slaves"].as_array().unwrap().len();
+        if away == 1 { Ok(()) } else { Err(format!("{away}")) }
+    })
+    .await
+    .unwrap();
+    follower.agrees(&dev, "without an agent").await;
+    dev.cluster.signal(agent, Signal::CONT).unwrap();
+    wait::until("the agent is back", DEADLINE, async || {
+        let slaves = dev.read("/slaves").await;
+        let there = slaves["slaves"].as_array().unwrap().len();
+        if there == 2 { Ok(()) } else { Err(format!("{there}")) }
+    })
+    .await
+    .unwrap();
+    follower.agrees(&dev, "with the agent again").await;
+    let teardown =
+        json!({"type": "TEARDOWN", "teardown": {"framework_id": {"value": framework.id}}});
+    for what in ["teardown", "its repeat"] {
+        dev.post("/api/v1", &[("Idempotency-Key", "end")], &teardown).await.expect(what, 200, "");
+    }
+    follower.agrees(&dev, "without the framework").await;
+}
+
+/// Subscribers that never read: enough to be seen in memory if each had a queue.
+const DEAF: usize = 30;
+/// Operations, each of three events: more than a connection holds that nobody reads.
+const OPERATIONS: usize = 2_500;
+/// How much the leader may grow, in kB. A queue for each of them would be several times that.
+const GROWTH_MAX_KB: u64 = 50_000;
+
+fn resident_kb(pid: u32) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
+    line.split_whitespace().next().unwrap().parse().unwrap()
+}
+
+fn open_files(pid: u32) -> usize {
+    std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count()
+}
+
+async fn make_events(dev: &Dev, leader: &str) {
+    let agent = dev.agent_id(0).await;
+    let mut labelled = reserved_for("r", "cpus", 0.01);
+    // Long events fill the connections sooner.
+    labelled["reservations"][0]["labels"] =
+        json!({"labels": [{"key": "k", "value": "x".repeat(1000)}]});
+    for place in 0..OPERATIONS {
+        let kind = if place % 2 == 0 { "RESERVE_RESOURCES" } else { "UNRESERVE_RESOURCES" };
+        let call =
+            crate::support::harness::operator_call(&agent, kind, std::slice::from_ref(&labelled));
+        let outcome = dev.client.call(leader, &call).await;
+        assert_eq!(outcome, chaos::client::Outcome::Accepted);
+    }
+}
+
+/// H05: who does not read is cut off, costs no memory, and holds nobody up.
+#[tokio::test(flavor = "multi_thread")]
+async fn h05_deaf_subscribers_are_cut_off_and_cost_nothing() {
+    // Large pages come when the system sees fit, by tens of megabytes.
+    let small_pages = [("MIMALLOC_ALLOW_THP", "0")];
+    let dev = Dev::start_under(&small_pages, (1, 1), &["--agent-resources", "cpus:100;mem:1024"]);
+    let (leader, pid) = (dev.leader_address().await, dev.cluster.pid(Member::Master(0)));
+    let call = r#"{"type":"SUBSCRIBE"}"#;
+    let head = format!(
+        "POST /api/v1?holdfast_events=true HTTP/1.1\r\nHost: {leader}\r\n\
+         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{call}",
+        call.len()
+    );
+    // What the first calls take is no cost of subscribers.
+    make_events(&dev, &leader).await;
+    let (files, resident) = (open_files(pid), resident_kb(pid));
+    let deaf: Vec<TcpStream> = (0..DEAF)
+        .map(|_| {
+            let mut stream = TcpStream::connect(&leader).unwrap();
+            stream.write_all(head.as_bytes()).unwrap();
+            // The head of the answer: from here on it says nothing more.
+            let mut first = [0; 12];
+            stream.read_exact(&mut first).unwrap();
+            assert_eq!(&first, b"HTTP/1.1 200");
+            stream
+        })
+        .collect();
+    assert!(open_files(pid) >= files + DEAF);
+    make_events(&dev, &leader).await;
+    let grown = resident_kb(pid).saturating_sub(resident);
+    assert!(grown < GROWTH_MAX_KB, "{grown} kB for {DEAF} subscribers that do not read");
+    wait::until("their connections are closed", DEADLINE, async || {
+        let now = open_files(pid);
+        if now < files + DEAF / 2 { Ok(()) } else { Err(format!("{now} of {files} + {DEAF}")) }
+    })
+    .await
+    .unwrap();
+    drop(deaf);
+}

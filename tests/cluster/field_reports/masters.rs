@@ -1,0 +1,192 @@
+//! Field reports about masters: F06, F09, F13, F15 and L25.
+
+use chaos::client::{Outcome, observe, wait};
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+use futures::future::join_all;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::field_reports::agents::{FLAGS, active, unreachable};
+use crate::support::harness::{
+    DEADLINE, Dev, assert_success, errors, holdfast, operator_call, reserved,
+};
+use crate::support::request::once;
+use crate::support::scheduler::{Framework, create, info, reserve, reserved_for, volume_for};
+
+/// Signals every master but that one.
+fn others(dev: &Dev, leader: usize, signal: Signal) {
+    for place in (0..3).filter(|place| *place != leader) {
+        dev.cluster.signal(Member::Master(place), signal).unwrap();
+    }
+}
+
+/// F06 and F13: a leader whose peers stand still acknowledges nothing and shows nothing that is
+/// not agreed on; stale reads say that they are. Then everything is there whole or not at all.
+#[tokio::test]
+async fn f06_without_a_quorum_nothing_is_acknowledged_or_shown() {
+    let dev = Dev::start(3, 1);
+    let (leader, agent) = (dev.leader().await, dev.agent_id(0).await);
+    let address = dev.cluster.masters()[leader].clone();
+    others(&dev, leader, Signal::STOP);
+    let call = operator_call(&agent, "RESERVE_RESOURCES", &[reserved("mem", 1.0)]);
+    let calls = (0..20).map(|_| dev.client.call(&address, &call));
+    let asked = join_all(calls);
+    let reading = async {
+        wait::until("no answer without a quorum", DEADLINE, async || {
+            let read = once(Method::GET, &address, "/slaves", &[], "").await;
+            let read = read.map_err(|error| error.to_string())?;
+            let shown = &read.text;
+            assert!(read.status != 200 || !shown.contains("\"ads\""), "{shown}");
+            if read.status == 503 { Ok(()) } else { Err(format!("{}", read.status)) }
+        })
+        .await
+        .unwrap();
+        let stale = once(Method::GET, &address, "/slaves?consistency=stale", &[], "").await;
+        stale.unwrap()
+    };
+    let (outcomes, stale) = tokio::join!(asked, reading);
+    let is_acknowledged = |outcome: &&Outcome| **outcome == Outcome::Accepted;
+    assert_eq!(outcomes.iter().filter(is_acknowledged).count(), 0, "{outcomes:?}");
+    assert_eq!(stale.status, 200, "{}", stale.text);
+    assert!(!stale.text.contains("\"ads\""), "{}", stale.text);
+
+    others(&dev, leader, Signal::CONT);
+    dev.leader().await;
+    let masters = dev.cluster.masters();
+    observe::digests_agree(&dev.client, &masters, DEADLINE).await.unwrap();
+    let unknown = |outcome: &&Outcome| matches!(outcome, Outcome::Unknown { .. });
+    let unknown = outcomes.iter().filter(unknown).count();
+    let there = dev.slave(0).await["reserved_resources"]["ads"]["mem"].as_f64();
+    assert!(there.unwrap_or_default() <= unknown as f64, "{there:?} of {unknown} unknown calls");
+}
+
+/// F09: an agent dies together with the leader. The next one gives it up after the time that it
+/// is told to wait for agents, and nobody else.
+#[tokio::test]
+async fn f09_an_agent_that_dies_with_its_leader_is_given_up() {
+    let flags = [&FLAGS[..], &["--master-flag", "agent-reregister-timeout=3s"]].concat();
+    let dev = Dev::start_with(3, 2, &flags);
+    let (dies, lives) = (dev.agent_id(0).await, dev.agent_id(1).await);
+    let dead = [Member::Master(dev.leader().await), Member::Agent(0)];
+    for member in dead {
+        dev.cluster.signal(member, Signal::KILL).unwrap();
+    }
+    dev.cluster.ended(&dead, DEADLINE).await.unwrap();
+    unreachable(&dev, &dies).await;
+    let slaves = active(&dev, &lives).await;
+    assert_eq!(slaves["id"], lives.as_str());
+    // Counted by the leader's loop, which may be a turn behind what a read shows.
+    wait::until("one agent counted", DEADLINE, async || {
+        let metrics = dev.read("/metrics/snapshot").await;
+        let counted = &metrics["master/slave_unreachable_completed"];
+        if *counted == 1.0 { Ok(()) } else { Err(counted.to_string()) }
+    })
+    .await
+    .unwrap();
+}
+
+/// Waits until a framework is no more.
+async fn completed(dev: &Dev, id: &str) {
+    wait::until("the framework is removed", DEADLINE, async || {
+        let frameworks = dev.post("/api/v1", &[], &json!({"type": "GET_FRAMEWORKS"})).await.json();
+        let list = frameworks["get_frameworks"]["completed_frameworks"].as_array().cloned();
+        let mut list = list.unwrap_or_default().into_iter();
+        let is_completed = list.any(|entry| entry["framework_info"]["id"]["value"] == id);
+        is_completed.then_some(()).ok_or_else(|| frameworks.to_string())
+    })
+    .await
+    .unwrap();
+}
+
+/// SUBSCRIBE under an id, until a leader answers: the first event.
+async fn first_word(dev: &Dev, info: &Value, id: &str) -> Value {
+    let mut info = info.clone();
+    info["id"] = json!({"value": id});
+    let call = json!({"type": "SUBSCRIBE", "framework_id": {"value": id},
+        "subscribe": {"framework_info": info}});
+    let headers = [("content-type", "application/json"), ("accept", "application/json")];
+    let answer = wait::until("an answer to SUBSCRIBE", DEADLINE, async || {
+        let address = dev.leader_address().await;
+        let path = "/api/v1/scheduler";
+        let answer = once(Method::POST, &address, path, &headers, &call.to_string()).await;
+        let answer = answer.map_err(|error| error.to_string())?;
+        if answer.status == 200 { Ok(answer) } else { Err(format!("{}", answer.status)) }
+    })
+    .await
+    .unwrap();
+    let (_, event) = answer.text.split_once('\n').unwrap();
+    serde_json::from_str(event).unwrap()
+}
+
+/// F15: a framework that was away for too long is removed, and under its id it is told so, by the
+/// next leader as well. What its role has reserved is offered to its successor.
+#[tokio::test]
+async fn f15_a_removed_framework_is_told_and_its_role_keeps_what_it_has() {
+    let dev = Dev::start_with(3, 1, &FLAGS);
+    let mut short = info("ads");
+    short["failover_timeout"] = json!(0.2);
+    let mut framework = Framework::subscribe_as(&dev, short.clone()).await;
+    let offer = framework.offers().await.remove(0);
+    let volume = volume_for("ads", "v1", 64.0);
+    let operations = [reserve("r", &[reserved_for("ads", "disk", 64.0)]), create("c", &[volume])];
+    framework.accept(&[&offer], &operations).await;
+    assert_eq!(framework.feedback("c").await["state"], "OPERATION_FINISHED");
+    let data = dev.work_dir(0).join("volumes/roles/ads/v1/data");
+    std::fs::write(&data, "kept").unwrap();
+    let id = framework.id.clone();
+    drop(framework);
+    completed(&dev, &id).await;
+    for _ in 0..2 {
+        let told = first_word(&dev, &short, &id).await;
+        assert_eq!(told["type"], "ERROR", "{told}");
+        assert_eq!(told["error"]["message"], "Framework has been removed");
+        let leader = Member::Master(dev.leader().await);
+        dev.cluster.signal(leader, Signal::STOP).unwrap();
+        let next = dev.leader().await;
+        assert_ne!(Member::Master(next), leader);
+        dev.cluster.signal(leader, Signal::CONT).unwrap();
+    }
+    let mut heir = Framework::subscribe(&dev, "ads").await;
+    loop {
+        let offers = heir.offers().await;
+        if offers.iter().any(|offer| offer["resources"].to_string().contains("\"v1\"")) {
+            break;
+        }
+        heir.decline(0.0, &offers).await;
+    }
+    assert_eq!(std::fs::read_to_string(&data).unwrap(), "kept");
+}
+
+/// L25: a leader that stands still closes nothing and answers nothing. Commands, agents and
+/// masters go on with another one, and when it goes on it sends its frameworks there.
+#[tokio::test]
+async fn l25_a_leader_that_stands_still_holds_nobody_up() {
+    let dev = Dev::start_with(3, 1, &FLAGS);
+    let id = dev.agent_id(0).await;
+    let mut framework = Framework::subscribe(&dev, "ads").await;
+    framework.offers().await;
+    let still = dev.leader().await;
+    let mut masters = dev.cluster.masters();
+    masters.swap(0, still);
+    let masters = masters.join(",");
+    dev.cluster.signal(Member::Master(still), Signal::STOP).unwrap();
+    let listed = holdfast(&["--master", &masters, "agent", "list"]);
+    assert_success(&listed);
+    assert!(String::from_utf8_lossy(&listed.stdout).contains(&id), "{}", errors(&listed));
+    let reserve = ["--agent", &id, "--role", "ads", "--resources", "cpus:1", "--wait"];
+    let made = [&["--master", &masters, "reservation", "create"], &reserve[..]].concat();
+    assert_success(&holdfast(&made));
+    dev.cluster.signal(Member::Master(still), Signal::CONT).unwrap();
+    framework.ended().await;
+    framework.resubscribe().await;
+    framework.offers().await;
+    active(&dev, &id).await;
+    wait::until("the old leader shows the way", DEADLINE, async || {
+        let answer = once(Method::GET, &dev.cluster.masters()[still], "/slaves", &[], "").await;
+        let answer = answer.map_err(|error| error.to_string())?;
+        if answer.status == 307 { Ok(()) } else { Err(answer.status.to_string()) }
+    })
+    .await
+    .unwrap();
+}

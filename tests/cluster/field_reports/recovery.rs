@@ -1,0 +1,49 @@
+//! Field report A10: a start that hangs is seen as such and given up like any other absence.
+
+use std::fs;
+use std::process::Command;
+
+use chaos::client::wait;
+use chaos::cluster::Member;
+use chaos::cluster::process::Signal;
+
+use crate::field_reports::agents::{FLAGS, active, unreachable};
+use crate::support::harness::{DEADLINE, Dev};
+
+/// Waits until a page of the agent has that part.
+async fn says(dev: &Dev, path: &str, part: &str) {
+    let http = dev.cluster.layout().agents[0].http.clone();
+    wait::until(path, DEADLINE, async || {
+        let text = dev.client.text(&http, path).await?;
+        if text.contains(part) { Ok(()) } else { Err(text) }
+    })
+    .await
+    .unwrap();
+}
+
+/// A pipe in place of the file beside its checkpoint: the start waits for a writer that never
+/// comes.
+#[tokio::test]
+async fn a10_a_start_that_hangs_is_seen_and_given_up() {
+    let mut dev = Dev::start_with(1, 1, &FLAGS);
+    let (id, member) = (dev.agent_id(0).await, Member::Agent(0));
+    dev.cluster.stop_members(&[member]).await.unwrap();
+    let file = dev.work_dir(0).join("meta/checkpoint_id");
+    let kept = file.with_extension("kept");
+    fs::rename(&file, &kept).unwrap();
+    assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
+    dev.cluster.start(member).unwrap();
+    says(&dev, "/health", "recovering 0/3").await;
+    says(&dev, "/metrics", "\nagent_recovering 1\n").await;
+    says(&dev, "/metrics", "\nagent_recovery_steps_done 0\n").await;
+    unreachable(&dev, &id).await;
+
+    dev.cluster.signal(member, Signal::KILL).unwrap();
+    dev.cluster.ended(&[member], DEADLINE).await.unwrap();
+    fs::remove_file(&file).unwrap();
+    fs::rename(&kept, &file).unwrap();
+    dev.cluster.start(member).unwrap();
+    active(&dev, &id).await;
+    says(&dev, "/metrics", "\nagent_recovering 0\n").await;
+    says(&dev, "/metrics", "\nagent_recovery_steps_done 3\n").await;
+}

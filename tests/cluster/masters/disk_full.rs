@@ -1,0 +1,106 @@
+//! L14: the disk of every master is full. Reads are served, what frees something is done with the
+//! room that was kept back, the rest is refused with 507, and all goes on by itself when there is
+//! room again.
+
+use std::fs;
+use std::path::Path;
+
+use chaos::client::{Outcome, wait};
+use chaos::cluster::Member;
+use chaos::cluster::namespace::{Namespace, Space, fill, free};
+use serde_json::Value;
+
+use crate::support::harness::{DEADLINE, Dev, operator_call, reserved};
+
+const DISK_KILOBYTES: u64 = 24 << 10;
+
+/// Puts the directory of a master on a small disk; none where the kernel gives none.
+async fn on_small_disk(dev: &mut Dev, master: usize) -> Option<Namespace> {
+    let dir = dev.cluster.layout().masters[master].work_dir.clone();
+    let dir = Path::new(&dir);
+    let namespace = match Namespace::with_small_disk(dir, DISK_KILOBYTES) {
+        Ok(namespace) => namespace,
+        Err(error) => {
+            test_support::skip(format!("needs a mount namespace: {error:#}"));
+            return None;
+        }
+    };
+    dev.cluster.stop_members(&[Member::Master(master)]).await.unwrap();
+    for entry in fs::read_dir(dir).unwrap() {
+        let entry = entry.unwrap();
+        fs::copy(entry.path(), namespace.path(dir).join(entry.file_name())).unwrap();
+    }
+    dev.cluster.start_under(Member::Master(master), &namespace.wrapper()).unwrap();
+    dev.leader().await;
+    Some(namespace)
+}
+
+async fn is_full(dev: &Dev, master: usize, expected: bool) {
+    wait::until("the state of the disk", DEADLINE, async || {
+        let server: Value =
+            dev.client.get(&dev.cluster.masters()[master], "/api/v1/server").await?;
+        let is_so = server["disk_full"] == expected;
+        if is_so { Ok(()) } else { Err(server.to_string()) }
+    })
+    .await
+    .unwrap();
+}
+
+/// The answer of whoever leads: a master without room hands over to one that still has some.
+async fn answer(dev: &Dev, call: &Value) -> Outcome {
+    let answered = wait::until("a leader's answer", DEADLINE, async || {
+        match dev.client.call(&dev.cluster.masters()[dev.leader().await], call).await {
+            Outcome::NotExecuted { .. } => Err("it leads no more".to_owned()),
+            outcome => Ok(outcome),
+        }
+    });
+    answered.await.unwrap()
+}
+
+async fn only_what_frees_something_is_taken(mut dev: Dev) {
+    dev.operate(0, "RESERVE_RESOURCES", &[reserved("cpus", 0.5)]).await;
+    let mut disks = Vec::new();
+    for master in 0..dev.cluster.masters().len() {
+        let Some(namespace) = on_small_disk(&mut dev, master).await else { return };
+        let dir = namespace.path(Path::new(&dev.cluster.layout().masters[master].work_dir));
+        wait::until("room that is kept back", DEADLINE, async || {
+            dir.join("headroom").exists().then_some(()).ok_or_else(|| "not yet".to_owned())
+        })
+        .await
+        .unwrap();
+        disks.push((master, dir, namespace));
+    }
+    let agent = dev.agent_id(0).await;
+    // The leader's last: it has nobody to hand over to then.
+    let leader = dev.leader().await;
+    disks.sort_by_key(|(master, ..)| *master == leader);
+    for (master, dir, _) in &disks {
+        fill(&dir.join("ballast"), Space::Bytes).unwrap();
+        is_full(&dev, *master, true).await;
+        assert!(!dir.join("headroom").exists());
+    }
+    let call = |kind: &str| operator_call(&agent, kind, &[reserved("cpus", 0.5)]);
+    let refused = answer(&dev, &call("RESERVE_RESOURCES")).await;
+    assert!(matches!(refused, Outcome::Refused { status: 507, .. }), "{refused:?}");
+    for path in ["/slaves", "/slaves?consistency=stale"] {
+        let at = &dev.cluster.masters()[dev.leader().await];
+        assert_eq!(dev.client.get(at, path).await.unwrap()["slaves"][0]["id"], *agent);
+    }
+    assert_eq!(answer(&dev, &call("UNRESERVE_RESOURCES")).await, Outcome::Accepted);
+    for (master, dir, _) in disks.iter().rev() {
+        free(&dir.join("ballast")).unwrap();
+        is_full(&dev, *master, false).await;
+        assert!(dir.join("headroom").exists());
+    }
+    assert_eq!(answer(&dev, &call("RESERVE_RESOURCES")).await, Outcome::Accepted);
+}
+
+#[tokio::test]
+async fn l14_full_disk_takes_only_what_frees_something() {
+    only_what_frees_something_is_taken(Dev::start(1, 1)).await;
+}
+
+#[tokio::test]
+async fn l14_three_full_disks_do_the_same() {
+    only_what_frees_something_is_taken(Dev::start(3, 1)).await;
+}

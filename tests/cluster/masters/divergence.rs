@@ -1,0 +1,95 @@
+//! L13: one byte of a follower's state is not what it was. The masters compare their states, the
+//! follower is found and rebuilt, and nobody else is.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use chaos::client::wait;
+use chaos::cluster::Member;
+use master::machine::Replica;
+use raft::{Chunk, Machine as _, Offline};
+use serde_json::Value;
+
+use crate::support::harness::{DEADLINE, Dev, reserved};
+
+async fn server(dev: &Dev, master: usize) -> Result<Value, String> {
+    dev.client.get(&dev.cluster.masters()[master], "/api/v1/server").await
+}
+
+/// Waits until a master was compared at an entry after `after`.
+async fn compared(dev: &Dev, master: usize, after: u64) -> Value {
+    wait::until("a comparison", DEADLINE, async || {
+        let server = server(dev, master).await?;
+        let is_compared = server["compared"].as_u64().is_some_and(|index| index > after);
+        if is_compared { Ok(server) } else { Err(server.to_string()) }
+    })
+    .await
+    .unwrap()
+}
+
+/// Gives a stopped master a snapshot of its own state, after a look at its bytes.
+async fn rewrite(dev: &Dev, master: usize, change: impl FnOnce(&mut Vec<Vec<u8>>)) {
+    dev.cluster.stop_members(&[Member::Master(master)]).await.unwrap();
+    let work_dir = dev.cluster.layout().masters[master].work_dir.clone();
+    let offline = Offline::<Replica>::open(Path::new(&work_dir)).await.unwrap();
+    let committed = offline.facts().committed.unwrap();
+    offline.replay(committed, &BTreeSet::new()).await.unwrap();
+    let frozen = offline.read(|_, replica| replica.freeze());
+    let mut chunks: Vec<Vec<u8>> = Replica::chunks(&frozen).map(|chunk| chunk.0).collect();
+    change(&mut chunks);
+    let replica = Replica::thaw(chunks.into_iter().map(Chunk)).unwrap();
+    offline.falsify(&replica.freeze()).await.unwrap();
+}
+
+fn flip(chunks: &mut [Vec<u8>]) {
+    let (before, after) = (b"hostname\xa9127.0.0.1", b"hostname\xa9127.0.0.3");
+    for chunk in chunks {
+        if let Some(at) = chunk.windows(before.len()).position(|bytes| bytes == before) {
+            chunk[at..at + after.len()].copy_from_slice(after);
+            return;
+        }
+    }
+    panic!("nothing to flip");
+}
+
+#[tokio::test]
+async fn l13_flipped_byte_of_a_follower_is_found_and_mended() {
+    let mut dev = Dev::start(3, 1);
+    dev.operate(0, "RESERVE_RESOURCES", &[reserved("disk", 16.0)]).await;
+    let leader = dev.leader().await;
+    let followers: Vec<usize> = (0..3).filter(|master| *master != leader).collect();
+    let mut index = 0;
+    for master in 0..3 {
+        let server = compared(&dev, master, 0).await;
+        index = index.max(server["compared"].as_u64().unwrap());
+    }
+    // What came from a snapshot is the same as what was applied.
+    rewrite(&dev, followers[0], |_| {}).await;
+    dev.cluster.start(Member::Master(followers[0])).unwrap();
+    compared(&dev, followers[0], 0).await;
+    rewrite(&dev, followers[1], |chunks| flip(chunks)).await;
+    dev.cluster.start(Member::Master(followers[1])).unwrap();
+    wait::until("a follower that was rebuilt", DEADLINE, async || {
+        let server = server(&dev, followers[1]).await?;
+        let is_rebuilt = server["divergences"] == 1 && server["quarantine"].is_null();
+        if is_rebuilt { Ok(()) } else { Err(server.to_string()) }
+    })
+    .await
+    .unwrap();
+    let log = fs::read_to_string(dev.cluster.log(Member::Master(followers[1]))).unwrap();
+    let errors: Vec<&str> = log.lines().filter(|line| line.contains("ERROR")).collect();
+    assert_eq!(errors.len(), 1, "{errors:#?}");
+    for word in ["differs from that of the majority", "index=", "ours=", "theirs="] {
+        assert!(errors[0].contains(word), "{word}: {}", errors[0]);
+    }
+    dev.operate(0, "RESERVE_RESOURCES", &[reserved("cpus", 0.1)]).await;
+    for master in 0..3 {
+        let server = compared(&dev, master, index).await;
+        let expected = u64::from(master == followers[1]);
+        assert_eq!(server["divergences"], expected, "master {master}: {server}");
+    }
+    let stale = "/slaves?consistency=stale";
+    let slaves = dev.client.get(&dev.cluster.masters()[followers[1]], stale).await.unwrap();
+    assert_eq!(slaves["slaves"][0]["hostname"], "127.0.0.1");
+}

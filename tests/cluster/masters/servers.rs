@@ -1,0 +1,270 @@
+//! Masters that come and go: a cluster of three becomes one of five and one of three others
+//! while it is in use, the leader leaving last; and what the masters refuse.
+
+use std::fs::File;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chaos::client::wait;
+use chaos::cluster::Member;
+use reqwest::redirect::Policy;
+use serde_json::{Value, json};
+
+use crate::support::harness::{DEADLINE, Dev, assert_success, errors, holdfast};
+use crate::support::load::{load, loaded};
+
+/// A process of this test's own, killed with it.
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // It may have ended by itself.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn start(dev: &Dev, name: &str, arguments: &[&str]) -> Process {
+    let dir = dev.dir().join(name);
+    std::fs::create_dir_all(&dir).unwrap();
+    let log = File::create(dir.join("log")).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
+    command.args(arguments).args(["--work-dir", dir.join("data").to_str().unwrap()]);
+    command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
+    Process(command.spawn().unwrap())
+}
+
+/// Public and peer address of the master of that number, where `dev` would put it.
+fn addresses(dev: &Dev, id: u16) -> [String; 2] {
+    let port = dev.port + id - 1;
+    [format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1000)]
+}
+
+/// Starts master `id`, which asks the cluster of `dev` to be added.
+fn join(dev: &Dev, id: u16) -> Process {
+    let [http, _] = addresses(dev, id);
+    let cluster = &dev.cluster.masters()[0];
+    let id = id.to_string();
+    start(dev, &format!("m{id}"), &["master", "--id", &id, "--listen", &http, "--join", cluster])
+}
+
+/// `holdfast server …`, asked of all the masters there ever are.
+fn server(dev: &Dev, arguments: &[&str]) -> std::process::Output {
+    let masters: Vec<String> = (1..=6).map(|id| addresses(dev, id)[0].clone()).collect();
+    let masters = masters.join(",");
+    holdfast(&[&["--master", &masters, "-o", "json", "server"], arguments].concat())
+}
+
+fn members(dev: &Dev) -> Vec<Value> {
+    let output = server(dev, &["list"]);
+    assert_success(&output);
+    serde_json::from_slice::<Vec<Value>>(&output.stdout).unwrap()
+}
+
+/// The numbers of the members of that role, and of the leader.
+fn ids(members: &[Value], role: &str) -> Vec<u64> {
+    let of_role = members.iter().filter(|member| member["role"] == role);
+    of_role.map(|member| member["id"].as_u64().unwrap()).collect()
+}
+
+fn leader(members: &[Value]) -> u64 {
+    let leader = members.iter().find(|member| member["leader"] == true);
+    leader.map_or(0, |member| member["id"].as_u64().unwrap())
+}
+
+/// Repeats a command until it is done: a learner has to catch up, a change has to end.
+async fn done(dev: &Dev, arguments: &[&str]) {
+    wait::until("a change of the members", DEADLINE, async || {
+        let output = server(dev, arguments);
+        if output.status.success() { Ok(()) } else { Err(errors(&output)) }
+    })
+    .await
+    .unwrap();
+}
+
+async fn added(dev: &Dev, id: u16) {
+    wait::until("a new member", DEADLINE, async || {
+        let found = members(dev).iter().any(|member| member["id"] == id);
+        found.then_some(()).ok_or_else(|| "not there".to_owned())
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
+    let dev = Dev::start(3, 0);
+    let masters: Vec<String> = (1..=6).map(|id| addresses(&dev, id)[0].clone()).collect();
+    let listen = format!("127.0.0.1:{}", dev.port + 11);
+    let all = masters.join(",");
+    let flags = ["agent", "--master", &all, "--listen", &listen, "--resources", "cpus:64;mem:64"];
+    let _agent = start(&dev, "agent", &flags);
+    let agent = wait::until("the agent", DEADLINE, async || {
+        let slaves = dev.client.get(&dev.leader_address().await, "/slaves").await?;
+        let id = slaves["slaves"][0]["id"].as_str().map(str::to_owned);
+        id.ok_or_else(|| "not registered".to_owned())
+    })
+    .await
+    .unwrap();
+    let end = Arc::new(AtomicBool::new(false));
+    let loading = load(dev.client.clone(), masters, agent.clone(), Arc::clone(&end));
+    let loading = tokio::spawn(loading);
+
+    let first = leader(&members(&dev));
+    let others: Vec<u64> = (1..=3).filter(|id| *id != first).collect();
+    // Three become five.
+    let mut newcomers = Vec::new();
+    for id in [4, 5] {
+        newcomers.push(join(&dev, id));
+        added(&dev, id).await;
+        done(&dev, &["promote", &id.to_string()]).await;
+    }
+    assert_eq!(ids(&members(&dev), "voter"), [1, 2, 3, 4, 5]);
+    // Five become three: the followers go, then the leader is replaced in one step.
+    for id in &others {
+        done(&dev, &["remove", &id.to_string(), "--yes"]).await;
+        dev.cluster
+            .stop_members(&[Member::Master(usize::try_from(*id - 1).unwrap())])
+            .await
+            .unwrap();
+    }
+    assert_eq!(leader(&members(&dev)), first, "nobody else had to lead");
+    let [http, peer] = addresses(&dev, 6);
+    let last = dev.cluster.masters()[usize::try_from(first - 1).unwrap()].clone();
+    let arguments = ["master", "--id", "6", "--listen", &http, "--join", &last];
+    newcomers.push(start(&dev, "m6", &arguments));
+    done(&dev, &["replace", &first.to_string(), "6", &peer, "--yes"]).await;
+    let voters = members(&dev);
+    assert_eq!(ids(&voters, "voter"), [4, 5, 6]);
+    assert!([4, 5, 6].contains(&leader(&voters)), "{voters:?}");
+    dev.cluster.stop_members(&[Member::Master(usize::try_from(first - 1).unwrap())]).await.unwrap();
+
+    end.store(true, Ordering::Release);
+    let acknowledged = loading.await.unwrap();
+    let [at, _] = addresses(&dev, u16::try_from(leader(&members(&dev))).unwrap());
+    let slaves = dev.client.get(&at, "/slaves").await.unwrap();
+    assert!(acknowledged > 0);
+    let held = loaded(&slaves["slaves"][0]);
+    assert_eq!(held, acknowledged, "each acknowledged call counts once");
+}
+
+#[tokio::test]
+async fn leadership_is_given_to_whom_it_is_asked_for() {
+    let dev = Dev::start_with(3, 0, &["--master-flag=audit-trail-mb=8"]);
+    // Waits until all features are in force: the trail takes these changes only from then on.
+    dev.last_log().await;
+    let first = leader(&members(&dev));
+    let to = if first == 3 { 1 } else { 3 };
+    for _ in 0..2 {
+        // The second time it leads already.
+        assert_success(&server(&dev, &["transfer-leader", &to.to_string()]));
+        assert_eq!(leader(&members(&dev)), to);
+    }
+    assert_success(&server(&dev, &["transfer-leader"]));
+    assert_ne!(leader(&members(&dev)), to);
+    let trail = holdfast(&["--master", &addresses(&dev, 2)[0], "-o", "json", "audit", "list"]);
+    let trail = String::from_utf8_lossy(&trail.stdout);
+    assert!(trail.contains(&format!("transfer leadership to master {to}")), "{trail}");
+    dev.assert_no_errors();
+}
+
+#[tokio::test]
+async fn changes_that_cannot_be_are_refused_and_change_nothing() {
+    let dev = Dev::start(3, 0);
+    let before = ids(&members(&dev), "voter");
+    let [_, second] = addresses(&dev, 2);
+    let [_, nobody] = addresses(&dev, 9);
+    for (arguments, code, text) in [
+        (vec!["promote", "9"], 1, "Master 9 is not a member (404)"),
+        (vec!["remove", "9", "--yes"], 1, "not a member"),
+        (vec!["replace", "9", "2", &second, "--yes"], 1, "Master 9 is not a member (404)"),
+        (vec!["add", "2", &nobody], 5, "is a member at"),
+        (vec!["add", "9", &second], 5, "is the peer address of master 2"),
+        (vec!["add", "9", &nobody], 5, "does not answer at"),
+        (vec!["add", "9", "here"], 1, "host:port"),
+        (vec!["add", "0", &nobody], 2, "0 is not in 1.."),
+        (vec!["transfer-leader", "9"], 1, "not a member"),
+    ] {
+        let output = server(&dev, &arguments);
+        assert_eq!(output.status.code(), Some(code), "{arguments:?}: {}", errors(&output));
+        assert!(errors(&output).contains(text), "{arguments:?}: {}", errors(&output));
+        let tried = server(&dev, &[&arguments[..], &["--dry-run"]].concat());
+        assert_eq!(tried.status.code(), Some(code), "{arguments:?}: {}", errors(&tried));
+        assert!(errors(&tried).contains(text), "{arguments:?}: {}", errors(&tried));
+    }
+    for id in ["1", "2", "3"] {
+        assert_success(&server(&dev, &["remove", id, "--dry-run"]));
+    }
+    // A change that would leave no quorum.
+    let silent = (1..=3).find(|id| *id != leader(&members(&dev))).unwrap();
+    dev.cluster
+        .stop_members(&[Member::Master(usize::try_from(silent - 1).unwrap())])
+        .await
+        .unwrap();
+    let healthy = (1..=3).find(|id| ![silent, leader(&members(&dev))].contains(id)).unwrap();
+    for flag in ["--dry-run", "--yes"] {
+        let output = server(&dev, &["remove", &healthy.to_string(), flag]);
+        assert_eq!(output.status.code(), Some(5), "{}", errors(&output));
+        assert!(errors(&output).contains("would lose the quorum"), "{}", errors(&output));
+    }
+    assert_eq!(ids(&members(&dev), "voter"), before);
+}
+
+/// Id, type and state of every operation.
+async fn operations(dev: &Dev) -> Vec<String> {
+    let listed = dev.read("/api/v1/operations").await;
+    let words = |it: &Value| {
+        ["operation_id", "type", "state"].map(|key| it[key].as_str().unwrap()).join(" ")
+    };
+    listed.as_array().unwrap().iter().map(words).collect()
+}
+
+#[tokio::test]
+async fn changes_are_operations_that_a_key_repeats() {
+    let dev = Dev::start(3, 0);
+    dev.last_log().await;
+    let successors = [(); 2].map(|()| {
+        assert_success(&server(&dev, &["transfer-leader", "--key", "once"]));
+        leader(&members(&dev))
+    });
+    assert_eq!(successors[0], successors[1]);
+    assert_eq!(server(&dev, &["promote", "9"]).status.code(), Some(1));
+    assert_eq!(
+        operations(&dev).await,
+        [
+            "members-1 TRANSFER_LEADER OPERATION_FINISHED",
+            "members-2 PROMOTE_SERVER OPERATION_FAILED"
+        ]
+    );
+    let waited = holdfast(&["--master", &addresses(&dev, 1)[0], "operation", "wait", "members-2"]);
+    assert!(errors(&waited).contains("master 9 is not a member"), "{}", errors(&waited));
+}
+
+#[tokio::test]
+async fn the_next_leader_finishes_a_change_whose_caller_is_gone() {
+    let dev = Dev::start(3, 0);
+    dev.last_log().await;
+    let first = leader(&members(&dev));
+    let [at, _] = addresses(&dev, u16::try_from(first).unwrap());
+    // The caller is sent on to the next leader, and does not go.
+    let client = reqwest::Client::builder().redirect(Policy::none()).no_proxy().build().unwrap();
+    let call =
+        client.post(format!("http://{at}/api/v1/servers/remove")).json(&json!({"id": first}));
+    assert_eq!(call.send().await.unwrap().status(), 307);
+    let others: Vec<u64> = (1..=3).filter(|id| *id != first).collect();
+    let [at, _] = addresses(&dev, u16::try_from(others[0]).unwrap());
+    assert_success(&holdfast(&["--master", &at, "operation", "wait", "members-1"]));
+    assert_eq!(ids(&members(&dev), "voter"), others);
+    // A repeat finds it done.
+    assert_success(&server(&dev, &["remove", &first.to_string(), "--yes"]));
+}
+
+#[tokio::test]
+async fn a_dead_master_is_not_replaced_by_itself() {
+    let dev = Dev::start(3, 0);
+    dev.cluster.stop_members(&[chaos::cluster::Member::Master(2)]).await.unwrap();
+    let output = server(&dev, &["replace", "3", "3", &addresses(&dev, 3)[1], "--yes"]);
+    assert_eq!(output.status.code(), Some(5), "{}", errors(&output));
+    assert!(errors(&output).contains("answer"), "{}", errors(&output));
+}

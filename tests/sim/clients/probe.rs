@@ -1,0 +1,42 @@
+//! A client that ends as soon as the cluster serves.
+
+use std::time::Duration;
+
+use futures::future::select_all;
+use serde_json::json;
+
+use crate::clients::http::{Answer, Ask, Sent, send};
+use crate::clients::operator_model;
+use crate::nodes::master::public_address;
+
+/// The time within which a connected majority must serve.
+pub(crate) const LIMIT: Duration = Duration::from_secs(15);
+const PAUSE: Duration = Duration::from_millis(200);
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Tries all masters at once until one accepts a reservation and then shows it.
+pub(crate) async fn run(masters: u64, agent_id: String) -> turmoil::Result {
+    let resources = json!({"resources": [operator_model::reserved("probe", "mem", 1)]});
+    let write = &Ask::post("/api/v1", &operator_model::call(&agent_id, ("RESERVE", resources)));
+    let attempts = (1..=masters).map(|id| {
+        Box::pin(async move {
+            while write_and_read(id, write).await.is_none() {
+                tokio::time::sleep(PAUSE).await;
+            }
+        })
+    });
+    select_all(attempts).await;
+    Ok(())
+}
+
+async fn write_and_read(master: u64, write: &Ask) -> Option<Answer> {
+    let id = success(master, write).await?.operation_id?;
+    success(master, &Ask::get(&format!("/api/v1/operations/{id}"))).await
+}
+
+async fn success(master: u64, ask: &Ask) -> Option<Answer> {
+    match send(&public_address(master), ask, PATIENCE).await {
+        Sent::Answered(answer) => answer.status.is_success().then_some(answer),
+        Sent::Withheld | Sent::Unanswered => None,
+    }
+}

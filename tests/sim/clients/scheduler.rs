@@ -1,0 +1,284 @@
+//! A scheduler that runs one short-lived framework after another. All frameworks share one role
+//! and launch a task on every volume they are offered, so a volume that is offered too early gets
+//! a second user (`processes.rs`). Tasks end by themselves, by KILL, by SHUTDOWN of their
+//! executor, with their agent, and with their framework.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::checks::Broken;
+use crate::clients::http::{Ask, Events, Sent, send, send_with};
+use crate::clients::operator::Shared;
+use crate::clients::operator_model;
+
+const PATH: &str = "/api/v1/scheduler";
+const ROLE: &str = "db";
+const VOLUME_MB: u64 = 16;
+const PATIENCE: Duration = Duration::from_millis(700);
+const PAUSE: Duration = Duration::from_millis(40);
+
+pub(crate) struct Scheduler {
+    id: u64,
+    random: StdRng,
+    shared: Shared,
+    /// The master to ask first.
+    target: String,
+    /// The current framework's info, with its id once it has one.
+    info: Value,
+    /// The agents on which this scheduler has asked for a reservation.
+    reserved: BTreeSet<String>,
+    /// Numbers tasks and volumes.
+    named: u64,
+}
+
+impl Scheduler {
+    pub(crate) fn new(id: u64, seed: u64, shared: Shared) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let target = shared.any_master(&mut random);
+        Self { id, random, shared, target, info: Value::Null, reserved: BTreeSet::new(), named: 0 }
+    }
+
+    /// Runs frameworks until the faults are over.
+    pub(crate) async fn run(mut self) -> turmoil::Result {
+        self.shared.until_load_begins().await;
+        while !self.is_over() {
+            self.run_framework().await?;
+        }
+        // After a change of leader, frameworks have minutes to return. That is too long to wait.
+        while !self.tear_down_all().await {
+            sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Returns true if there was no framework left.
+    async fn tear_down_all(&mut self) -> bool {
+        let leader = match send(&self.target, &Ask::get("/frameworks"), PATIENCE).await {
+            Sent::Answered(answer) if answer.status.is_success() => {
+                let body = answer.json().unwrap();
+                let left = body["frameworks"].as_array().unwrap();
+                for framework in left {
+                    self.tear_down(json!({"value": framework["id"]})).await;
+                }
+                return left.is_empty();
+            }
+            Sent::Answered(answer) => answer.leader,
+            Sent::Withheld | Sent::Unanswered => None,
+        };
+        self.target = leader.unwrap_or_else(|| self.shared.any_master(&mut self.random));
+        false
+    }
+
+    fn is_over(&self) -> bool {
+        self.shared.is_over.load(Ordering::Relaxed)
+    }
+
+    async fn run_framework(&mut self) -> Result<(), Broken> {
+        let mut capabilities = vec!["MULTI_ROLE", "RESERVATION_REFINEMENT"];
+        capabilities.extend(self.random.random_bool(0.5).then_some("PARTITION_AWARE"));
+        self.info = json!({
+            "user": "nobody",
+            "name": format!("s{}", self.id),
+            "roles": [ROLE],
+            "checkpoint": self.random.random_bool(0.7),
+            "failover_timeout": f64::from(self.random.random_range(0..4)) * 0.25,
+            "capabilities": capabilities.iter().map(|it| json!({"type": it})).collect::<Vec<_>>(),
+        });
+        let end = Instant::now() + Duration::from_millis(self.random.random_range(500..2_500));
+        while Instant::now() < end && !self.is_over() {
+            sleep(PAUSE).await;
+            let Some(mut events) = self.subscribe().await? else { continue };
+            while !self.is_over() {
+                match timeout_at(end.min(Instant::now() + PAUSE), events.next()).await {
+                    // The framework was removed while it was disconnected.
+                    Ok(Some(event)) if event["type"] == "ERROR" => return Ok(()),
+                    Ok(Some(event)) => self.handle(&events, &event).await?,
+                    Ok(None) => break,
+                    Err(_) if Instant::now() >= end => return self.leave(events).await,
+                    Err(_) => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the framework by its own TEARDOWN, by an operator's, or by its failover timeout.
+    async fn leave(&mut self, events: Events) -> Result<(), Broken> {
+        match self.random.random_range(0..3) {
+            _ if self.info["id"].is_null() => {}
+            0 => self.call(&events, "TEARDOWN", None).await?,
+            1 => self.tear_down(self.info["id"].clone()).await,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// One attempt at an operator's TEARDOWN.
+    async fn tear_down(&self, framework_id: Value) {
+        let call = json!({"type": "TEARDOWN", "teardown": {"framework_id": framework_id}});
+        send(&self.target, &Ask::post("/api/v1", &call), PATIENCE).await;
+    }
+
+    async fn subscribe(&mut self) -> Result<Option<Events>, Broken> {
+        let mut call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": self.info}});
+        if !self.info["id"].is_null() {
+            call["framework_id"] = self.info["id"].clone();
+        }
+        let ask = Ask::post(PATH, &call);
+        let leader = match timeout(PATIENCE, Events::open(&self.target, &ask)).await {
+            Ok(Ok(events)) => return Ok(Some(events)),
+            Ok(Err(Some(answer))) if answer.status.is_client_error() => {
+                return Err(format!("{call} was refused: {}", answer.text()));
+            }
+            Ok(Err(Some(answer))) => answer.leader,
+            Ok(Err(None)) | Err(_) => None,
+        };
+        self.target = leader.unwrap_or_else(|| self.shared.any_master(&mut self.random));
+        Ok(None)
+    }
+
+    async fn handle(&mut self, events: &Events, event: &Value) -> Result<(), Broken> {
+        match event["type"].as_str() {
+            Some("SUBSCRIBED") => self.info["id"] = event["subscribed"]["framework_id"].clone(),
+            Some("OFFERS") => {
+                for offer in event["offers"]["offers"].as_array().into_iter().flatten() {
+                    let accept = json!({
+                        "offer_ids": [offer["id"]],
+                        "operations": self.operations(offer),
+                        "filters": {"refuse_seconds": 0.5},
+                    });
+                    self.call(events, "ACCEPT", Some(accept)).await?;
+                }
+            }
+            Some("UPDATE") => self.handle_status(events, &event["update"]["status"]).await?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    async fn handle_status(&mut self, events: &Events, status: &Value) -> Result<(), Broken> {
+        let (agent_id, task_id) = (&status["agent_id"], &status["task_id"]);
+        if status["state"] == "TASK_ERROR" {
+            return Err(format!("a valid launch was refused: {}", status["message"]));
+        }
+        // The agent's own guard would hide a master that offers a volume too early.
+        let message = status["message"].as_str().unwrap_or_default();
+        if message.contains("is in use by") && !self.shared.disks_are_restored {
+            return Err(format!("a volume was offered while in use: {message}"));
+        }
+        if status["uuid"].is_string() {
+            let body = json!({"agent_id": agent_id, "task_id": task_id, "uuid": status["uuid"]});
+            self.call(events, "ACKNOWLEDGE", Some(body)).await?;
+        }
+        let (kind, body) = match self.random.random_range(0..6) {
+            _ if status["state"] != "TASK_RUNNING" => return Ok(()),
+            0 => ("KILL", json!({"agent_id": agent_id, "task_id": task_id})),
+            // An executor has the id of its task.
+            1 => ("SHUTDOWN", json!({"agent_id": agent_id, "executor_id": task_id})),
+            _ => return Ok(()),
+        };
+        self.call(events, kind, Some(body)).await
+    }
+
+    /// Makes a call once. It may be lost, but the master must not call it malformed.
+    async fn call(&self, events: &Events, kind: &str, body: Option<Value>) -> Result<(), Broken> {
+        let mut call = json!({"type": kind, "framework_id": self.info["id"]});
+        if let Some(body) = body {
+            call[kind.to_lowercase()] = body;
+        }
+        let ask = Ask::post(PATH, &call);
+        match send_with(&self.target, &ask, Some(&events.stream_id), PATIENCE).await {
+            Sent::Answered(answer)
+                if answer.status == StatusCode::BAD_REQUEST && !is_outdated(&answer.text()) =>
+            {
+                Err(format!("{call} was refused: {}", answer.text()))
+            }
+            Sent::Answered(_) | Sent::Withheld | Sent::Unanswered => Ok(()),
+        }
+    }
+
+    /// Uses or destroys an offered volume, or else works towards having one.
+    fn operations(&mut self, offer: &Value) -> Vec<Value> {
+        self.named += 1;
+        let name = format!("s{}-{}", self.id, self.named);
+        let offered = offer["resources"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let is_reserved_disk =
+            |it: &&Value| it["name"] == "disk" && it["reservations"][0].is_object();
+        match offered.iter().find(is_reserved_disk) {
+            Some(volume) if volume["disk"].is_object() => match self.random.random_ratio(1, 8) {
+                true => vec![json!({"type": "DESTROY", "destroy": {"volumes": [volume]}})],
+                false => self.launch(offer, volume, &name).into_iter().collect(),
+            },
+            Some(_) => vec![create(&name)],
+            None if self.reserved.insert(offer["agent_id"].to_string()) => {
+                let resources = [operator_model::reserved(ROLE, "disk", VOLUME_MB)];
+                vec![json!({"type": "RESERVE", "reserve": {"resources": resources}}), create(&name)]
+            }
+            None => Vec::new(),
+        }
+    }
+
+    /// A command task, or a task group with the volume on its task or on its executor.
+    fn launch(&mut self, offer: &Value, volume: &Value, name: &str) -> Option<Value> {
+        let mem = unreserved(offer, "mem", 64.0).map(|_| scalar("mem", 32.0))?;
+        let task = |resources: &[&Value]| {
+            json!({
+                "name": name,
+                "task_id": {"value": name},
+                "agent_id": offer["agent_id"],
+                "resources": resources,
+                "command": {"value": "serve"},
+            })
+        };
+        let needs = unreserved(offer, "cpus", 0.1).zip(unreserved(offer, "disk", 1.0));
+        let Some((cpus, disk)) = needs.filter(|_| self.random.random_bool(0.5)) else {
+            let tasks = [task(&[&mem, volume])];
+            return Some(json!({"type": "LAUNCH", "launch": {"task_infos": tasks}}));
+        };
+        let (mut of_executor, mut of_task) = (vec![&cpus, &mem, &disk], vec![&mem]);
+        if self.random.random_bool(0.5) { &mut of_executor } else { &mut of_task }.push(volume);
+        let executor = json!({
+            "type": "DEFAULT",
+            "executor_id": {"value": name},
+            "framework_id": self.info["id"],
+            "resources": of_executor,
+        });
+        let group = json!({"executor": executor, "task_group": {"tasks": [task(&of_task)]}});
+        Some(json!({"type": "LAUNCH_GROUP", "launch_group": group}))
+    }
+}
+
+/// Whether a refusal only says that the framework or its stream is gone.
+fn is_outdated(refusal: &str) -> bool {
+    ["Framework cannot be found", "stream ID"].iter().any(|part| refusal.contains(part))
+}
+
+fn scalar(name: &str, amount: f64) -> Value {
+    json!({"name": name, "type": "SCALAR", "scalar": {"value": amount}})
+}
+
+/// So much of an unreserved resource, if the offer has it.
+fn unreserved(offer: &Value, name: &str, amount: f64) -> Option<Value> {
+    let is_enough = |it: &Value| {
+        it["name"] == name
+            && it["reservations"][0].is_null()
+            && it["scalar"]["value"].as_f64() >= Some(amount)
+    };
+    offer["resources"].as_array()?.iter().any(is_enough).then(|| scalar(name, amount))
+}
+
+fn create(id: &str) -> Value {
+    let mut volume = operator_model::reserved(ROLE, "disk", VOLUME_MB);
+    volume["disk"] = json!({
+        "persistence": {"id": id},
+        "volume": {"container_path": "data", "mode": "RW"},
+    });
+    json!({"type": "CREATE", "create": {"volumes": [volume]}})
+}

@@ -1,0 +1,175 @@
+//! One simulated machine with a master: how it is set up, and one life of it. The master is the
+//! shipped one, with simulated sockets, disk and clock.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::Duration;
+
+use clap::Parser;
+use master::leader::WallClock;
+use master::{Master, World};
+use parking_lot::Mutex;
+use raft::adapter::env::Network;
+use raft::{Environment, Limits, StartError};
+use resources::types::time::Timestamp;
+use tokio::runtime::Handle;
+
+use crate::disk::SimDisk;
+use crate::faulty::{Faults, Faulty};
+use crate::network::{Refusing, SimNetwork};
+use crate::nodes::threads::BusyThreads;
+use crate::recorder::Recorder;
+use crate::world::delayed_acks::{Gate, Gated};
+
+/// Public port of masters.
+pub(crate) const PORT: u16 = 5050;
+const PEER_PORT: u16 = 6050;
+/// Wall time at the begin of every simulation.
+const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+
+/// A master that is up, with the runtime of its machine.
+#[derive(Clone)]
+pub(crate) struct Running {
+    pub(crate) master: Arc<Master>,
+    pub(crate) runtime: Handle,
+}
+
+/// The masters that are up.
+pub(crate) type Masters = BTreeMap<u64, Running>;
+
+/// A machine; it outlives its masters.
+#[derive(Clone)]
+pub(crate) struct Machine {
+    pub(crate) id: u64,
+    pub(crate) disk: SimDisk,
+    pub(crate) threads: Arc<BusyThreads>,
+    pub(crate) faults: Arc<Faults>,
+    pub(crate) acks: Arc<Gate>,
+    pub(crate) fatal: Recorder,
+    /// Seconds by which its wall clock is wrong.
+    pub(crate) skew: Arc<AtomicI64>,
+    pub(crate) refusing: Refusing,
+    pub(crate) masters: Arc<Mutex<Masters>>,
+    /// Whether it is, or is to become, a member.
+    pub(crate) is_wanted: Arc<AtomicBool>,
+}
+
+pub(crate) fn name(id: u64) -> String {
+    format!("m{id}")
+}
+
+/// Where peers reach a master.
+pub(crate) fn peer_address(id: u64) -> String {
+    format!("{}:{PEER_PORT}", name(id))
+}
+
+/// Where clients and agents reach a master.
+pub(crate) fn public_address(id: u64) -> String {
+    format!("{}:{PORT}", name(id))
+}
+
+/// Whether a master gives this reason for ending because the cluster has removed it.
+pub(crate) fn is_removal(reason: &str) -> bool {
+    reason.contains("was removed from the cluster")
+}
+
+#[derive(Parser)]
+struct Line {
+    #[command(flatten)]
+    flags: master::Flags,
+}
+
+/// The settings by the flags of a real one.
+fn config(id: u64, size: u64) -> master::Config {
+    let peers: Vec<String> = (1..=size).map(|id| format!("{id}={}", peer_address(id))).collect();
+    let members = match id <= size {
+        true => format!("--peers={}", peers.join(",")),
+        false => format!("--join={}", public_address(1)),
+    };
+    let line = Line::parse_from([
+        "master",
+        &format!("--id={id}"),
+        &format!("--listen={}", public_address(id)),
+        &format!("--peer-listen=0.0.0.0:{PEER_PORT}"),
+        &members,
+        "--work-dir=master",
+        "--agent-ping-timeout=1secs",
+        "--max-agent-ping-timeouts=3",
+        "--allocation-interval=200ms",
+    ]);
+    line.flags.into_config().unwrap()
+}
+
+fn limits() -> Limits {
+    Limits {
+        snapshot_entries: 60,
+        kept_entries: 10,
+        // A few seconds fill a segment.
+        journal_bytes: 24 << 10,
+        trail_bytes: 256 << 10,
+        audit_interval: Duration::from_secs(1),
+        ..Limits::default()
+    }
+}
+
+impl Machine {
+    /// Makes a spare machine start a master from now on. Says whether that was done before.
+    pub(crate) fn want(&self) -> bool {
+        self.is_wanted.swap(true, Ordering::Relaxed)
+    }
+
+    /// One life of its master; none on a spare machine.
+    pub(crate) async fn live(self, size: u64) -> turmoil::Result {
+        if !self.is_wanted.load(Ordering::Relaxed) {
+            self.refusing.lock().insert(public_address(self.id));
+            return Ok(());
+        }
+        let network = SimNetwork { refusing: self.refusing.clone() };
+        let network = Gated { network, gate: self.acks.clone() };
+        let network: Arc<dyn Network> = Arc::new(Faulty::new(network, &self.faults));
+        let environment = Environment {
+            network: network.clone(),
+            disk: Arc::new(self.disk.clone()),
+            executor: self.threads.clone(),
+            fatal: Arc::new(self.fatal.clone()),
+        };
+        let skew = self.skew.clone();
+        let wall = WallClock::new(move || wall_time(skew.load(Ordering::Relaxed)));
+        let world = World { environment, limits: limits(), wall };
+        match Master::start_in(config(self.id, size), world).await {
+            Ok(master) => self.serve(Arc::new(master), network).await,
+            // The power failed before it was up.
+            Err(_) if self.disk.is_off() => std::future::pending().await,
+            Err(refusal)
+                if matches!(refusal, StartError::Wiped(_)) || is_removal(&refusal.to_string()) =>
+            {
+                self.fatal.note(refusal.to_string());
+                std::future::pending().await
+            }
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    async fn serve(self, master: Arc<Master>, network: Arc<dyn Network>) -> turmoil::Result {
+        let running = Running { master: master.clone(), runtime: Handle::current() };
+        self.masters.lock().insert(self.id, running);
+        let listener = network.listen(&format!("0.0.0.0:{PORT}")).await?;
+        let peer = SocketAddr::from(([10, 0, 0, 1], 1));
+        loop {
+            let stream = listener.accept().await?;
+            tokio::spawn(master.serve(stream, peer));
+        }
+    }
+}
+
+/// What a clock shows that is wrong by so many seconds.
+pub(crate) fn wall_time(skew: i64) -> Timestamp {
+    let now = EPOCH + turmoil::sim_elapsed().unwrap_or_default();
+    let skewed = match u64::try_from(skew) {
+        Ok(ahead) => now + Duration::from_secs(ahead),
+        Err(_) => now.saturating_sub(Duration::from_secs(skew.unsigned_abs())),
+    };
+    Timestamp::default() + skewed
+}

@@ -1,0 +1,184 @@
+//! The executors and tasks of one simulated machine. Most are slow to die. This table is the truth
+//! about who uses a volume, whatever masters and agents believe.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use agent::{ProcessEvent, Processes};
+use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use resources::resource::Resource;
+use resources::task::{ExecutorName, TaskInfo, TaskState};
+use resources::types::id::TaskId;
+use resources::types::time::Timestamp;
+
+use crate::nodes::agent::volume_name;
+use crate::nodes::master::wall_time;
+use crate::observations::Notes;
+
+/// It outlives the machine's agents, but not a reboot.
+pub(crate) struct ProcessTable {
+    machine: u64,
+    notes: Arc<Mutex<Notes>>,
+    random: Mutex<StdRng>,
+    executors: Mutex<BTreeMap<ExecutorName, Executor>>,
+    started: Mutex<u64>,
+}
+
+#[derive(Default)]
+struct Executor {
+    volumes: Vec<String>,
+    /// Those that are alive.
+    tasks: BTreeMap<TaskId, Task>,
+    /// How long it outlives its last task.
+    lingers: Duration,
+    ends_at: Option<Timestamp>,
+    history: Vec<ProcessEvent>,
+}
+
+struct Task {
+    volumes: Vec<String>,
+    /// When and how it ends; none for one that runs until it is killed.
+    end: Option<(Timestamp, TaskState)>,
+}
+
+fn volumes(resources: &[Resource]) -> Vec<String> {
+    resources.iter().filter(|it| it.volume_id().is_some()).map(volume_name).collect()
+}
+
+impl Executor {
+    fn is_alive(&self) -> bool {
+        self.history.last() != Some(&ProcessEvent::Ended)
+    }
+
+    fn uses(&self, volume: &str) -> bool {
+        let of_tasks = self.tasks.values().flat_map(|task| &task.volumes);
+        self.is_alive() && self.volumes.iter().chain(of_tasks).any(|used| used == volume)
+    }
+
+    /// Ends the processes whose time has come.
+    fn advance(&mut self, now: Timestamp) {
+        let is_due = |_: &TaskId, task: &mut Task| task.end.is_some_and(|(at, _)| at <= now);
+        for (id, task) in self.tasks.extract_if(.., is_due) {
+            self.history.extend(task.end.map(|(_, state)| ProcessEvent::Task(id, state)));
+        }
+        if self.is_alive()
+            && self.tasks.is_empty()
+            && *self.ends_at.get_or_insert(now + self.lingers) <= now
+        {
+            self.history.push(ProcessEvent::Ended);
+        }
+    }
+}
+
+impl ProcessTable {
+    pub(crate) fn new(machine: u64, seed: u64, notes: Arc<Mutex<Notes>>) -> Self {
+        let random = Mutex::new(StdRng::seed_from_u64(seed));
+        Self { machine, notes, random, executors: Mutex::default(), started: Mutex::default() }
+    }
+
+    /// Ends every process without a trace.
+    pub(crate) fn reboot(&self) {
+        self.executors.lock().clear();
+    }
+
+    /// The executors that have not been seen to end.
+    pub(crate) fn running(&self) -> Vec<String> {
+        let executors = self.executors.lock();
+        executors.iter().filter(|(_, it)| it.is_alive()).map(|(name, _)| name.to_string()).collect()
+    }
+
+    /// How many executors were ever started.
+    pub(crate) fn started(&self) -> u64 {
+        *self.started.lock()
+    }
+
+    /// A volume has one live user at a time: two writers would corrupt its data. `next` says what
+    /// is about to happen to it.
+    pub(crate) fn expect_unused(&self, volume: &str, next: &str) {
+        let mut executors = self.executors.lock();
+        executors.values_mut().for_each(|executor| executor.advance(self.now()));
+        if let Some((user, _)) = executors.iter().find(|(_, executor)| executor.uses(volume)) {
+            let machine = self.machine;
+            let broken = format!("volume {volume} of a{machine} is in use by {user} at {next}");
+            self.notes.lock().broken.get_or_insert(broken);
+        }
+    }
+
+    /// No time at all in one case of five, else up to `max_ms`.
+    fn some_time(&self, max_ms: u64) -> Duration {
+        let mut random = self.random.lock();
+        let is_prompt = random.random_ratio(1, 5);
+        Duration::from_millis(if is_prompt { 0 } else { random.random_range(1..max_ms) })
+    }
+
+    /// Some tasks end by themselves.
+    fn natural_end(&self) -> Option<(Timestamp, TaskState)> {
+        let state = match self.random.lock().random_range(0..6) {
+            0 => TaskState::Finished,
+            1 => TaskState::Failed,
+            _ => return None,
+        };
+        Some((self.now() + self.some_time(600), state))
+    }
+}
+
+impl Processes for ProcessTable {
+    fn now(&self) -> Timestamp {
+        wall_time(0)
+    }
+
+    fn start(&self, name: &ExecutorName, resources: &[Resource], tasks: &[TaskInfo]) {
+        let of_tasks = tasks.iter().flat_map(|task| volumes(&task.resources));
+        for volume in volumes(resources).into_iter().chain(of_tasks) {
+            self.expect_unused(&volume, &format!("the launch of {name}"));
+        }
+        *self.started.lock() += 1;
+        // Schedulers use each executor id for one launch.
+        let mut executor = Executor { volumes: volumes(resources), ..Executor::default() };
+        if !resources.is_empty() {
+            executor.lingers = self.some_time(500);
+        }
+        let ids = tasks.iter().map(|task| task.task_id.clone());
+        executor.history.push(ProcessEvent::Accepted(ids.collect()));
+        for info in tasks {
+            let task = Task { volumes: volumes(&info.resources), end: self.natural_end() };
+            executor.tasks.insert(info.task_id.clone(), task);
+            executor.history.push(ProcessEvent::Task(info.task_id.clone(), TaskState::Running));
+        }
+        self.executors.lock().insert(name.clone(), executor);
+    }
+
+    fn terminate(&self, name: &ExecutorName, only: Option<&TaskId>) {
+        let mut executors = self.executors.lock();
+        let tasks = executors.get_mut(name).into_iter().flat_map(|executor| &mut executor.tasks);
+        for (_, task) in tasks.filter(|(id, _)| only.is_none_or(|only| only == *id)) {
+            task.end.get_or_insert((self.now() + self.some_time(1_000), TaskState::Killed));
+        }
+    }
+
+    fn destroy(&self, name: &ExecutorName) {
+        if let Some(executor) = self.executors.lock().get_mut(name) {
+            executor.tasks.clear();
+            executor.ends_at = Some(self.now());
+        }
+    }
+
+    fn history(&self, name: &ExecutorName) -> Option<Vec<ProcessEvent>> {
+        let mut executors = self.executors.lock();
+        let executor = executors.get_mut(name)?;
+        executor.advance(self.now());
+        Some(executor.history.clone())
+    }
+
+    fn next_end(&self) -> Option<Duration> {
+        let executors = self.executors.lock();
+        let ends = executors.values().filter(|it| it.is_alive()).flat_map(|executor| {
+            let of_tasks = executor.tasks.values().filter_map(|task| Some(task.end?.0));
+            of_tasks.chain(executor.ends_at)
+        });
+        ends.min().map(|at| at.since(self.now()))
+    }
+}

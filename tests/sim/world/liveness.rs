@@ -1,0 +1,73 @@
+//! Liveness under a bad network. Other faults may legitimately stop the cluster, so a trial runs
+//! before they begin.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::World;
+use crate::checks::Broken;
+use crate::clients::probe;
+use crate::fault_profile::Trial;
+use crate::nodes::master;
+
+/// Longer than any lease or election timeout, so that only heartbeats keep the leader in place.
+const IDLE: Duration = Duration::from_millis(1_200);
+
+impl World {
+    /// Runs this climate's trial, if it has one, and then lets the load begin.
+    pub(super) fn run_trial(&mut self) -> Result<(), Broken> {
+        let Some(trial) = self.climate.trial else { return Ok(()) };
+        let leader = self.leader().expect("the cluster has just formed");
+        match trial {
+            Trial::Bridge { .. } => {
+                self.bridge(leader, Duration::MAX);
+                self.expect_service("behind a bridge")?;
+                // The old leader keeps trying, and must not disrupt its successor for good.
+                self.pass(IDLE)?;
+                self.expect_service("once the bridge has lasted")?;
+            }
+            Trial::SlowLinks { round_trip_ms } => {
+                self.set_latency(round_trip_ms / 2 - 4..=round_trip_ms / 2);
+                self.pass(IDLE)?;
+                self.expect_service(&format!("at {round_trip_ms} ms round trip"))?;
+                let leader = master::name(self.leader().unwrap_or(leader));
+                self.power_off(&leader, Duration::MAX);
+                self.expect_service(&format!("at {round_trip_ms} ms round trip without {leader}"))?;
+            }
+        }
+        self.recover(Duration::MAX);
+        self.shared.is_idle.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn pass(&mut self, time: Duration) -> Result<(), Broken> {
+        let end = self.elapsed() + time;
+        while self.elapsed() < end {
+            self.tick()?;
+        }
+        Ok(())
+    }
+
+    /// Runs until some master has served a write and a linearizable read.
+    fn expect_service(&mut self, condition: &str) -> Result<(), Broken> {
+        let agent_id = self.running.lock().values().find_map(|running| {
+            let node = running.master.node();
+            node.read(|replica| Some(replica.state().agents().next()?.id.to_string()))
+        });
+        let (agent_id, masters) = (agent_id.expect("agents have registered"), self.shared.masters);
+        let (machine, begun) = (format!("probe{}", self.elapsed().as_millis()), self.elapsed());
+        self.sim.host(machine.as_str(), move || probe::run(masters, agent_id.clone()));
+        while self.sim.is_host_running(machine.as_str()) {
+            self.tick()?;
+            if self.elapsed() > begun + probe::LIMIT {
+                self.note_masters();
+                let limit = probe::LIMIT;
+                return Err(format!(
+                    "a connected majority serves nothing for {limit:?} {condition}"
+                ));
+            }
+        }
+        self.note(&format!("served {condition} after {:?}", self.elapsed() - begun));
+        Ok(())
+    }
+}
