@@ -7,7 +7,7 @@
 
 mod agents;
 mod api;
-#[path = "../../tls/tests/handshakes/authority.rs"]
+#[path = "../../common/tls/tests/handshakes/authority.rs"]
 mod authority;
 mod cli;
 mod field_reports;

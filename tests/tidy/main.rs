@@ -21,7 +21,7 @@ const LINE_COLUMNS_MAX: usize = 100;
 /// the file that carries the deny block, and what besides `std` they may import.
 const PURE: [(&str, &[&str]); 5] = [
     (
-        "resources/src/lib.rs",
+        "common/resources/src/lib.rs",
         &[
             "lean_string",
             "rpds",

@@ -6,7 +6,7 @@ set -u
 
 usage() {
     cat <<'TEXT'
-Usage: benches/vs-etcd.sh [FLAGS]
+Usage: tests/bench/vs-etcd.sh [FLAGS]
 
   --rounds N        Rounds of everything, medians at the end [default: 5]
   --only P1,F2,…    Only these: P1 P2 P3 P4 P5 P7 P8 F1 F2 F3 [default: all; P5 comes with P1]
@@ -34,7 +34,7 @@ while [ $# -gt 0 ]; do
         --rounds|--only|--seconds|--kills|--peers|--holdfast|--port|--work-dir)
             [ $# -ge 2 ] || fail "$1 needs a value" 2
             name=${1#--}; printf -v "${name//-/_}" %s "$2"; shift 2;;
-        *) fail "unknown flag $1 (see: benches/vs-etcd.sh --help)" 2;;
+        *) fail "unknown flag $1 (see: tests/bench/vs-etcd.sh --help)" 2;;
     esac
 done
 for number in "$rounds" "$seconds" "$kills" "$port"; do
