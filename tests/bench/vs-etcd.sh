@@ -24,7 +24,7 @@ elsewhere. Without the peers, or without etcd, our figures stand alone.
 TEXT
 }
 
-project=$(cd "$(dirname "$0")/.." && pwd)
+project=$(cd "$(dirname "$0")/../.." && pwd)
 rounds=5 only=P1,P2,P3,P4,P5,P7,P8,F1,F2,F3 seconds=3 kills=20 port=7650
 peers=$project/../shared/peers holdfast=$project/target/release/holdfast work_dir=
 fail() { echo "vs-etcd.sh: $1" >&2; exit "${2:-1}"; }

@@ -65,7 +65,7 @@ pub(crate) enum Inbox {
 }
 
 /// A stream that an agent opened.
-pub(super) struct Opening {
+pub(crate) struct Opening {
     pub(super) session_id: SessionId,
     pub(super) principal: Option<Principal>,
     pub(super) address: SourceAddr,
