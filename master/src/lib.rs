@@ -1,15 +1,21 @@
-//! The master: replicated state, leadership, and the edges that clients and agents speak to.
+//! The Holdfast master: a Raft-replicated, Mesos-compatible cluster master.
 //!
-//! Reading order: [`state`] (pure: commands in, responses and effects out), [`allocator`] (pure:
-//! who is offered what), [`history`] (what happened lately), `machine` (the state as what consensus
-//! replicates), [`leader`] (sessions, offers, proposals, reads), [`grpc`] (agents), [`auth`] (who
-//! asks: agents have the same), [`config`] (flags), `metrics`, `http` (everything else on the
-//! public port), `policy` (the lists that they judge by), `zk` (leader detection by `zk://`),
-//! `lookup` (addresses behind names), `joining` (`--join`), [`backup`], [`recovery`] and [`dump`]
-//! (work directories that no master has open), `threads`, [`assembly`](Master) (the parts), and
-//! this file, which makes a process of them.
+//! A mutating call goes from the API to the leader's event loop, which proposes it to the Raft log.
+//! Every replica applies it to its state, and the leader sends the effects to agents and
+//! schedulers. This file starts and stops the process.
+//!
+//! - [`state`]: the replicated state; commands in, responses and effects out (pure)
+//! - [`allocator`]: decides which resources are offered to which framework (pure)
+//! - [`history`]: recent events for subscribers
+//! - [`machine`]: adapts the state to the `raft` crate
+//! - [`leader`]: sessions, offers, proposals and reads
+//! - [`api`]: HTTP, gRPC and ZooKeeper endpoints
+//! - [`config`]: flags and their validation
+//! - [`offline`]: backup, recovery and dumps of a stopped master
+//! - `metrics`: metric names and values
+//! - `process`: threads, startup wiring and `--join`
 
-// The rig that tests of `state` share with the benchmarks knows this crate by its name.
+// The test support code shared with the benchmarks refers to this crate by name.
 #[cfg(test)]
 extern crate self as master;
 
@@ -53,13 +59,13 @@ use crate::process::assembly::{leader_config, service, start_node};
 use crate::process::threads::Thread;
 pub use raft::LOG_FILTER as CONSENSUS_LOG_FILTER;
 
-/// How long a handover of leadership may take before the process ends all the same.
+/// Maximum time to wait for a leadership transfer at shutdown.
 const HANDOVER_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Why a master ended. Exit status 1.
+/// The reason why a master failed to start. The exit status is 1.
 #[derive(Debug, Error)]
 pub enum RunError {
-    /// Another socket has the port.
+    /// The port is already in use.
     #[error("--{flag} {address}: the port is already in use")]
     PortTaken {
         /// The flag that names the address.
@@ -67,18 +73,18 @@ pub enum RunError {
         /// The address.
         address: String,
     },
-    /// An address cannot be listened on for another reason.
+    /// Binding an address failed for another reason.
     #[error("--{flag} {address}: cannot listen")]
     Listen {
         /// The flag that names the address.
         flag: &'static str,
         /// The address.
         address: String,
-        /// What the system says.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The node does not start: data of another cluster or id, a taken port.
+    /// The Raft node cannot start, for example because its data belongs to another cluster or id.
     #[error(transparent)]
     Start(StartError),
     /// A file in the work directory is damaged.
@@ -90,7 +96,7 @@ pub enum RunError {
          restore'"
     )]
     Damaged(StartError),
-    /// The system refuses threads or signal handlers.
+    /// Threads or signal handlers cannot be created.
     #[error("cannot start")]
     System(#[source] io::Error),
 }
@@ -104,14 +110,14 @@ impl From<StartError> for RunError {
     }
 }
 
-/// Runs a master until SIGTERM or SIGINT, which is no error.
+/// Runs a master until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// When the master cannot start. A storage failure while it runs aborts the process instead.
+/// Fails if the master cannot start. A storage failure at run time aborts the process instead.
 #[inline(never)]
 pub fn run(config: Config) -> BoxFuture<'static, Result<(), RunError>> {
-    // A future is compiled where it is polled, with all that it spawns. In a box it is compiled
-    // here, beside the code that it uses, of which the caller would get a second copy.
+    // A future is compiled in the crate that polls it. Boxing it keeps the code in this crate and
+    // saves the caller a second copy.
     Box::pin(live(config))
 }
 
@@ -119,12 +125,12 @@ async fn live(mut config: Config) -> Result<(), RunError> {
     for flag in &config.dormant {
         tracing::warn!("{}", crate::config::DormantFlags::warning(flag));
     }
-    // Some clients go by the IP address alone.
+    // Some clients use only the IP address.
     if config.ip.is_none() {
         config.ip = dns::ip(&config.advertise).await;
     }
     let config = Arc::new(config);
-    // A port that is taken changes no data.
+    // Bind first, so that a port conflict leaves the data untouched.
     let listener = listen("listen", &config.listen).await?;
     let zk_listener = match &config.zk_listen {
         Some(address) => Some(listen("zk-listen", address).await?),
@@ -150,7 +156,7 @@ async fn live(mut config: Config) -> Result<(), RunError> {
     let server = Server::start(listener, config.identities.public.clone(), service, threads);
     let zk_tls = config.identities.public.clone().filter(|_| config.identities.covers_zk);
     let zk = zk_listener.map(|listener| zk::Server::start(listener, zk_tls, handle.clone()));
-    tracing::info!(id = config.id.0, listen = %config.listen, "master serves");
+    tracing::info!(id = config.id.0, listen = %config.listen, "master is listening");
 
     let joining = config.join.clone().map(|join| {
         let (node, config) = (node.clone(), Arc::clone(&config));
@@ -159,11 +165,12 @@ async fn live(mut config: Config) -> Result<(), RunError> {
 
     let signal = signals.recv().await;
     joining.inspect(tokio::task::JoinHandle::abort);
-    tracing::info!(signal, "the master stops");
+    tracing::info!(signal, "master is shutting down");
     if hand_over(&node).await {
         server.part().await;
     }
-    // Before the last leadership ends here: its clients then learn of the next from others.
+    // Close ZooKeeper sessions before the leader stops, so that clients learn the next leader from
+    // another master.
     if let Some(zk) = zk {
         zk.shutdown().await;
     }
@@ -173,7 +180,7 @@ async fn live(mut config: Config) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Takes the port that a flag names.
+/// Binds the address of a flag.
 async fn listen(flag: &'static str, address: &Address) -> Result<TcpListener, RunError> {
     api::bind(address).await.map_err(|source| {
         let address = address.to_string();
@@ -184,31 +191,31 @@ async fn listen(flag: &'static str, address: &Address) -> Result<TcpListener, Ru
     })
 }
 
-/// Gives leadership away before the streams end: a few milliseconds without a leader instead of
-/// an election timeout. Says whether somebody else is known to lead then.
+/// Transfers leadership before the streams close, which takes milliseconds instead of an election
+/// timeout. Returns whether another master is known to lead.
 async fn hand_over(node: &Node<Replica>) -> bool {
     let handing = async {
         let mut leadership = node.leadership();
         let is_known = |now: &Leadership| matches!(now, Leadership::Following { .. });
         match node.transfer_leadership(None).await {
             Ok(()) => {
-                tracing::info!("leadership was handed over");
+                tracing::info!("transferred leadership");
                 leadership.wait_for(is_known).await.is_ok()
             }
             Err(error) => {
-                tracing::debug!(%error, "leadership was not handed over");
+                tracing::debug!(%error, "did not transfer leadership");
                 is_known(&leadership.borrow_and_update())
             }
         }
     };
     let handed = tokio::time::timeout(HANDOVER_TIME_MAX, handing).await;
     handed.unwrap_or_else(|_| {
-        tracing::info!("nobody took leadership over in time");
+        tracing::info!("leadership transfer timed out");
         false
     })
 }
 
-/// Starts the replica, and the leader's loop on a thread of its own.
+/// Starts the replica and the leader's event loop, each on its own thread.
 async fn start(
     consensus: &Thread,
     leader: &Thread,
@@ -232,7 +239,7 @@ async fn start(
     Ok((node, handle))
 }
 
-/// The signals that end a master.
+/// The signals that stop a master.
 struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -247,7 +254,7 @@ impl Signals {
     }
 
     async fn recv(mut self) -> &'static str {
-        // Either arm may be dropped: a signal that came meanwhile is not needed any more.
+        // Both branches are cancel-safe, and only the first signal matters.
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",

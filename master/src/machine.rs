@@ -1,6 +1,5 @@
-//! The replicated state as a machine for `raft`: one batch is one entry. Beside it stands what
-//! happened lately, for those who watch. Holds no decision.
-//! Next: `leader/mod.rs`.
+//! Adapts the replicated state to the state machine interface of `raft`. One batch is one log
+//! entry. The replica also keeps the event history.
 
 use raft::{Batch, Chunk, CorruptSnapshot, Machine};
 use resources::types::id::LogIndex;
@@ -16,37 +15,38 @@ use crate::state::{Frozen, LEVEL, Moment, Rule, State, codec};
 pub struct Replica {
     state: State,
     history: History,
-    /// The access control lists, for those who follow them.
+    /// Publishes the ACLs to subscribers.
     acls: watch::Sender<Option<Text>>,
-    /// Rung when a change of the members is accepted or ends.
+    /// Notified when a membership change is accepted or completes.
     member_news: watch::Sender<()>,
 }
 
 impl Replica {
-    /// The state as of the last applied entry.
+    /// Returns the state as of the last applied entry.
     #[must_use]
     pub const fn state(&self) -> &State {
         &self.state
     }
 
-    /// What happened lately.
+    /// Returns the recent events.
     #[must_use]
     pub const fn history(&self) -> &History {
         &self.history
     }
 
-    /// The access control lists, now and until another state takes the place of this one.
+    /// Subscribes to the ACLs. The channel closes when a snapshot replaces this replica.
     #[must_use]
     pub fn acls(&self) -> watch::Receiver<Option<Text>> {
         self.acls.subscribe()
     }
 
-    /// Changes when a change of the members is accepted or ends; closes like [`Self::acls`].
+    /// Subscribes to accepted and completed membership changes. Closes like [`Self::acls`].
     pub fn member_news(&self) -> watch::Receiver<()> {
         self.member_news.subscribe()
     }
 
-    /// The same state for a cluster that begins anew, from a backup or from one survivor.
+    /// Returns a copy of the state marked as restored, for a cluster that restarts from a backup or
+    /// a single survivor.
     #[must_use]
     pub fn restored(&self) -> State {
         let mut state = self.state.clone();

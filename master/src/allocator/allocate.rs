@@ -1,5 +1,4 @@
-//! One agent's turn in a run: who gets what of it (spec §8.3 to §8.5). Must not know why the
-//! agent is looked at. Next: `explain.rs`.
+//! Allocates the free resources of one agent to frameworks. See docs/reference/allocation.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,52 +16,53 @@ use super::obstacle::Obstacle;
 use super::types::{Capabilities, Part, Settings, Standing};
 use crate::state::reservations::owner_guard::GuardedRoles;
 
-/// The two passes of a run over its agents.
+/// The two passes of a cycle over its agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     Guarantees,
     Fairness,
 }
 
-/// The run so far.
+/// The state of a cycle in progress.
 pub(super) struct Run<'a> {
     pub(super) books: &'a mut Books,
     pub(super) filters: &'a Filters,
     pub(super) settings: &'a Settings,
-    /// Shared volumes that went out in this run: no second copy of any.
+    /// Shared volumes allocated in this cycle. Each is allocated at most once per cycle.
     pub(super) given_shared: BTreeMap<AgentIndex, Resources>,
-    /// By place of the framework.
+    /// The allocated parts, indexed by client.
     pub(super) given: Vec<Vec<Part>>,
     pub(super) withheld: Vec<AgentIndex>,
 }
 
-/// What one framework gets.
+/// The resources that one framework would get.
 struct Offer {
     resources: Resources,
     amounts: Amounts,
-    /// It is everything that lies there for the role.
+    /// The offer contains everything that is free for the role.
     is_all: bool,
 }
 
-/// One agent's turn.
+/// The state of allocating one agent in one stage.
 #[derive(Default)]
 struct Turn {
     grants: Vec<(NodeId, Resources, Amounts)>,
-    /// Kinds of framework that what is left cannot satisfy, and with it no smaller rest.
+    /// Role groups and capabilities for which the remaining resources are too small. The remainder
+    /// only shrinks, so they can be skipped.
     hopeless: BTreeSet<(NodeId, Capabilities)>,
     is_withheld: bool,
-    /// The scalars of what is free, while nothing was taken.
+    /// Cached scalar totals of the free resources, valid until the first grant.
     free: Option<Amounts>,
 }
 
 impl<'a> Run<'a> {
-    /// A run that has given nothing yet.
+    /// Starts a cycle.
     pub(super) fn new(books: &'a mut Books, filters: &'a Filters, settings: &'a Settings) -> Self {
         let (given, withheld) = (Vec::new(), Vec::new());
         Self { books, filters, settings, given_shared: BTreeMap::new(), given, withheld }
     }
 
-    /// Whether something of an agent can be offered to anybody.
+    /// Checks that an agent can be offered at all.
     fn check_agent(&self, agent: &Agent) -> Result<(), Obstacle> {
         let is_listed = |hosts: &BTreeSet<String>| hosts.contains(&*agent.profile.hostname);
         if agent.standing == Standing::Inactive {
@@ -76,7 +76,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// What a framework would get of an agent if it came next, or the first check that says no.
+    /// Returns what a framework would get from an agent if it were next, or the first failing
+    /// check.
     pub(super) fn try_out(
         &mut self,
         index: AgentIndex,
@@ -94,7 +95,7 @@ impl<'a> Run<'a> {
         Ok(offer.resources)
     }
 
-    /// The first stage: roles whose guarantee is not met.
+    /// Runs the first stage, which serves roles with unmet guarantees.
     pub(super) fn guarantee(&mut self, index: AgentIndex, agent: &mut Agent) {
         if self.check_agent(agent).is_err() || agent.free.unreserved.is_empty() {
             return;
@@ -116,7 +117,7 @@ impl<'a> Run<'a> {
         self.end_turn(index, agent, turn);
     }
 
-    /// The second stage: everybody.
+    /// Runs the second stage, which serves all roles in DRF order.
     pub(super) fn share_out(&mut self, index: AgentIndex, agent: &mut Agent) {
         let work = std::mem::take(&mut agent.work);
         if self.check_agent(agent).is_err() {
@@ -153,7 +154,7 @@ impl<'a> Run<'a> {
             self.show(index, agent, client, Stage::Fairness, turn);
         }
     }
-    /// Those with a minimum of their own: they may take what is too little for others.
+    /// Offers an agent to clients with their own minimum, which may accept less than the default.
     fn show_to_the_modest(&mut self, index: AgentIndex, agent: &mut Agent, turn: &mut Turn) {
         let few = self.books.clients.with_own_minimum().collect();
         self.show_to_few(index, agent, few, turn);
@@ -167,8 +168,8 @@ impl<'a> Run<'a> {
                 self.show(index, agent, client, Stage::Fairness, turn);
             }
         }
-        // Only with reserved resources can what is left be enough: the owners and those below
-        // them can have it, and no two of these subtrees have a role in common.
+        // The remainder can reach the minimum only with reserved resources. Those can go only to
+        // the subtrees of their roles, which are disjoint.
         let left = agent.free.amounts(&mut self.books.kinds);
         if self.is_enough(&left) && !agent.free.is_plain() {
             let tree = &self.books.tree;
@@ -188,7 +189,7 @@ impl<'a> Run<'a> {
         let amount_of = |name: &str| kinds.find(name).map_or(0, |kind| amounts.get(kind));
         self.settings.min_allocatable.is_reached(amount_of)
     }
-    /// Whether what is left without a reservation can be an offer by itself.
+    /// Returns whether the remaining unreserved resources reach the minimum on their own.
     fn is_unreserved_enough(&mut self, agent: &Agent, turn: &Turn) -> bool {
         if agent.free.unreserved.is_empty() {
             return false;
@@ -202,7 +203,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Shows an agent to one framework in one role, which takes what it may and wants.
+    /// Allocates to one client whatever it is eligible for on this agent.
     fn show(
         &mut self,
         index: AgentIndex,
@@ -235,7 +236,7 @@ impl<'a> Run<'a> {
         turn.grants.push((node, resources, amounts));
     }
 
-    /// What a framework is offered of an agent, or the first check that says no.
+    /// Returns the offer for a client on an agent, or the first failing check.
     fn offer_for(
         &mut self,
         index: AgentIndex,
@@ -245,7 +246,7 @@ impl<'a> Run<'a> {
         turn: &mut Turn,
     ) -> Result<Offer, Obstacle> {
         let client = self.books.clients.get(node).ok_or(Obstacle::Disconnected)?;
-        // Frameworks with the same capabilities in the same role see the same.
+        // Frameworks with the same role and capabilities see the same resources.
         let alike = (self.books.tree.group_of(node), client.capabilities);
         let mut is_ordinary = stage == Stage::Fairness && client.min_allocatable.is_none();
         if is_ordinary && turn.hopeless.contains(&alike) {
@@ -299,7 +300,8 @@ impl<'a> Run<'a> {
         if self.filters.refuse(index, node, std::iter::once(&candidate)) {
             return Err(Obstacle::Refused);
         }
-        // A shared volume alone goes once to each: it stays free, and would go for ever.
+        // A shared volume stays free, so without this check it would be offered to the same client
+        // forever.
         let has_it = |resource: &Resource| {
             resource.shared && agent.held.get(&node).is_some_and(|held| held.contains_one(resource))
         };
@@ -309,7 +311,8 @@ impl<'a> Run<'a> {
         Ok(Offer { resources: candidate, amounts, is_all })
     }
 
-    /// Books what was given in a turn. Shares change only now: all of a turn is by one order.
+    /// Records an agent's grants. Shares change only here, so that one agent is allocated under one
+    /// order.
     fn end_turn(&mut self, index: AgentIndex, agent: &mut Agent, turn: Turn) {
         for (client, resources, amounts) in turn.grants {
             self.books.grant(agent, client, &amounts);
@@ -325,14 +328,15 @@ impl<'a> Run<'a> {
     }
 }
 
-/// What a framework may use of a candidate, when some of it is guarded for other owners.
+/// Returns the part of a candidate that the client may use, or `None` if no owner guard restricts
+/// it.
 fn own_part(guarded: &GuardedRoles, candidate: &Resources, client: &Client) -> Option<Resources> {
     let may_use = |resource: &Resource| guarded.may_use(resource, client.principal.as_ref());
     let is_all = guarded.is_empty() || candidate.iter().all(may_use);
     (!is_all).then(|| candidate.filter(may_use))
 }
 
-/// Whether an agent may be offered to a framework at all (spec §8.3, step 2).
+/// Checks that an agent may be offered to a client, regardless of its free resources.
 fn check_pair(settings: &Settings, agent: &Agent, client: &Client) -> Result<(), Obstacle> {
     let capabilities = client.capabilities;
     let has_gpus = agent.has_gpus && settings.filter_gpu_resources;

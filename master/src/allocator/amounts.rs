@@ -1,5 +1,5 @@
-//! Sums of scalars by kind. Kinds are numbered as they come, so that a sum is a short list and
-//! not a map. Exact in 128 bits: no number of agents overflows it. Next: `share.rs`.
+//! Sums of scalars by resource name. Names are interned as small numbers, so a sum is a short array
+//! instead of a map. Sums use 128 bits and cannot overflow.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use resources::resource::Resource;
 use resources::resource::quantity::Quantities;
 use resources::set::Resources;
 
-/// The kinds of scalar seen so far.
+/// The interned names of scalar resources.
 #[derive(Debug, Default)]
 pub(super) struct Kinds {
     names: Vec<String>,
@@ -19,7 +19,7 @@ impl Kinds {
     pub(super) fn new(excluded: BTreeSet<String>) -> Self {
         Self { names: Vec::new(), numbers: BTreeMap::new(), excluded }
     }
-    /// The number of a kind, a new one when it was never seen.
+    /// Returns the number of a name, interning it if it is new.
     pub(super) fn number(&mut self, name: &str) -> usize {
         self.find(name).unwrap_or_else(|| {
             self.numbers.insert(name.to_owned(), self.names.len());
@@ -33,15 +33,15 @@ impl Kinds {
     pub(super) fn name(&self, kind: usize) -> &str {
         &self.names[kind]
     }
-    /// Whether it counts for fairness.
+    /// Returns whether a kind counts towards fair shares.
     pub(super) fn is_fair(&self, kind: usize) -> bool {
         self.excluded.is_empty() || !self.excluded.contains(&self.names[kind])
     }
-    /// The scalars of a set, a shared volume once.
+    /// Sums the scalars of a set, counting a shared volume once.
     pub(super) fn amounts(&mut self, resources: &Resources) -> Amounts {
         self.amounts_where(resources, |_| true)
     }
-    /// The scalars that `wanted` holds for.
+    /// Sums the scalars that match `wanted`.
     pub(super) fn amounts_where(
         &mut self,
         resources: &Resources,
@@ -64,20 +64,20 @@ impl Kinds {
     }
 }
 
-/// Whether it is what quota counts and bounds: an unreserved, non-revocable scalar.
+/// Returns whether quota can limit a resource: an unreserved, non-revocable scalar.
 pub(super) fn is_countable(resource: &Resource) -> bool {
     !resource.is_reserved() && !resource.revocable && resource.value.as_scalar().is_some()
 }
 
-/// Kinds that need no further memory: cpus, mem, disk, and one more.
+/// Number of kinds stored inline: cpus, mem, disk and one more.
 const NEAR: usize = 4;
 
-/// A sum per kind, in thousandths. Each agent has several.
+/// A sum per kind, in thousandths. Kept small because each agent has several.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Amounts {
     near: [i64; NEAR],
-    /// What has no room there, by kind: further kinds, and what exceeds 64 bits.
-    #[expect(clippy::box_collection, reason = "one word instead of three, and seldom there")]
+    /// Overflow storage by kind, for further kinds and for amounts beyond 64 bits.
+    #[expect(clippy::box_collection, reason = "8 bytes instead of 24, and rarely set")]
     far: Option<Box<Vec<i128>>>,
 }
 
@@ -102,7 +102,7 @@ impl Amounts {
     fn far(&self) -> &[i128] {
         self.far.as_deref().map_or(&[], Vec::as_slice)
     }
-    /// Kinds beyond so many were never touched.
+    /// Returns the number of kinds that may be non-zero.
     fn kinds(&self) -> usize {
         self.far().len().max(NEAR)
     }
@@ -119,13 +119,13 @@ impl Amounts {
     pub(super) fn is_zero(&self) -> bool {
         self.iter().all(|(_, amount)| amount == 0)
     }
-    /// The kinds with their amounts; amounts of zero too.
+    /// Iterates over the kinds and their amounts, including zeros.
     pub(super) fn iter(&self) -> impl Iterator<Item = (usize, i128)> + '_ {
         (0..self.kinds()).map(|kind| (kind, self.get(kind)))
     }
 }
 
-/// Trailing kinds that were never touched do not matter.
+/// Ignores trailing zeros.
 impl PartialEq for Amounts {
     fn eq(&self, other: &Self) -> bool {
         (0..self.kinds().max(other.kinds())).all(|kind| self.get(kind) == other.get(kind))

@@ -1,9 +1,7 @@
-//! One run: which agents, and in which order (spec §8.1, §8.2). Must not know who gets what of
-//! each. Next: `turn.rs`.
+//! Runs one allocation cycle: selects the agents to visit and their order.
 //!
-//! An agent is looked at only when something changed that lets somebody take what it has left:
-//! more of it is free, or a framework came, revived, or was refused nothing any more. What
-//! nobody took stays untouched until then.
+//! An agent is visited only after a change that could lead to a new offer: resources were freed, or
+//! a framework subscribed, revived or had a filter expire.
 
 use resources::types::time::Timestamp;
 
@@ -13,11 +11,11 @@ use super::allocate::{Run, Stage};
 use super::fairness::drf::NodeId;
 use super::types::{Allocation, Part};
 
-/// Above so many frameworks with news, agents are shown to everybody in order instead.
+/// If more clients than this changed, agents are offered to all clients in DRF order instead.
 const FRESH_CLIENTS_MAX: usize = 16;
 
 impl Allocator {
-    /// Runs one cycle and says who gets what. What it gives is held until it is given back.
+    /// Runs one cycle and returns its allocations. They stay held until they are released.
     pub fn allocate(&mut self, now: Timestamp) -> Vec<Allocation> {
         self.collect_news(now);
         if self.asked.is_empty() || self.is_recovering(now) {
@@ -42,14 +40,15 @@ impl Allocator {
         let (given, given_shared) = (run.given, run.given_shared);
         self.withheld.extend(run.withheld);
         for index in given_shared.into_keys() {
-            // Other frameworks may have a copy too, in later runs; the sums count it once.
+            // Other frameworks may get a copy in later cycles. Recompute so that the totals count
+            // it once.
             self.mark_stale(index);
             self.ask_everything(index);
         }
         self.grouped(given)
     }
 
-    /// Brings everything up to date and gathers the agents that must be looked at.
+    /// Processes pending changes and queues the agents to visit.
     fn collect_news(&mut self, now: Timestamp) {
         self.end_refusals(now);
         self.rebuild(usize::MAX);
@@ -89,7 +88,7 @@ impl Allocator {
         }
     }
 
-    /// Forgets refusals that are over: the next run shows their frameworks what they had refused.
+    /// Removes expired filters and queues their agents for the affected clients.
     pub(super) fn end_refusals(&mut self, now: Timestamp) {
         for (index, client) in self.filters.expire(now) {
             self.ask_client(index, client);
@@ -110,10 +109,9 @@ impl Allocator {
     }
 }
 
-/// The agents in the order of their turns: by their places, which they got in the order in
-/// which they were first told of, beginning anywhere and going round. The beginning is a hash
-/// of the run and the stage, so that none is always first and the same calls give the same
-/// order. Mesos shuffles; neighbours in memory are several times as fast.
+/// Orders agents by slot, rotated by a hash of the cycle and stage, so that no agent is always
+/// first and the order is deterministic. Mesos shuffles instead, but visiting neighbours in memory
+/// is several times faster.
 fn in_order(asked: &[AgentIndex], run: u64, stage: Stage) -> Vec<AgentIndex> {
     let mut turns = asked.to_vec();
     turns.sort_unstable();

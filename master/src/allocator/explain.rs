@@ -1,5 +1,5 @@
-//! Why a framework is offered nothing, agent by agent: asks the checks of a run, in their order,
-//! and gives nothing away. Must not have a rule of its own. Next: `calls.rs`.
+//! Explains why a framework gets no offers by running the checks of a cycle, in order, without
+//! allocating. It has no rules of its own, so it cannot disagree with the allocator.
 
 use resources::set::Resources;
 use resources::types::id::{AgentId, FrameworkId};
@@ -14,9 +14,9 @@ use super::frameworks::clients::Clients;
 use super::obstacle::{Finding, Measure, Obstacle, Taker};
 
 impl Allocator {
-    /// What a framework would be offered of these agents in each of its roles, if it came next, or
-    /// the first check that says no. What is so on every agent is told once. Nothing of a
-    /// framework that is unknown.
+    /// Returns, per role and agent, what a framework would be offered if it were next, or the first
+    /// failing check. An obstacle common to all agents is reported once. An unknown framework has
+    /// no findings.
     pub fn explain(
         &mut self,
         framework_id: &FrameworkId,
@@ -62,7 +62,7 @@ impl Allocator {
             free: Resources::new(),
             measure: Measure::Nothing,
         };
-        // One that nobody waits for is not known here.
+        // Unreachable and unregistered agents may be unknown to the allocator.
         let Some(index) = self.by_agent_id.get(agent_id).copied() else { return finding };
         let Some(agent) = self.agents[index.0].as_deref() else { return finding };
         let mut run = Run::new(&mut self.books, &self.filters, &self.settings);
@@ -105,7 +105,7 @@ impl Allocator {
     }
 }
 
-/// Who has what an agent has and a role cannot be offered.
+/// Lists the holders of an agent's resources that cannot be offered to a role.
 fn taken(agent: &Agent, role: &Role, clients: &Clients) -> Vec<(Taker, Resources)> {
     let used = agent.resources.used.iter();
     let used = used.map(|((id, _), part)| (Taker::Tasks(id.clone()), part.clone()));

@@ -1,17 +1,18 @@
-//! Who is offered what: the soft state of a leader, made anew from the replicated state after
-//! each election and forgotten with the term. Pure: time comes in as an argument, and the same
-//! calls give the same answers. Must not know of sessions, offers' ids, or the log.
+//! Decides which resources are offered to which framework, by hierarchical weighted DRF with quota.
+//! See docs/reference/allocation.md.
 //!
-//! It is told what agents have and use ([`Allocator::agent_resources`]), what frameworks want
-//! ([`Allocator::framework_changed`]), and what becomes of what it gave
-//! ([`Allocator::give_back`], [`Allocator::decline`], [`Allocator::refuse`]). Calls only take
-//! note; [`Allocator::allocate`] works off what changed, once per interval.
+//! The allocator is soft state that each new leader rebuilds from the replicated state. It is pure
+//! and deterministic: time is an argument, and it knows nothing of sessions, offer ids or the log.
+//! Updates such as [`Allocator::agent_resources`] and [`Allocator::framework_changed`] only record
+//! changes. [`Allocator::allocate`] processes them once per cycle.
 //!
-//! Reading order: [`view`] (what comes in and goes out), [`obstacle`] (why nothing does),
-//! [`constraints`], `amounts.rs`, `share.rs`, `drf.rs` (who first), `clients.rs`, `free.rs`,
-//! `few.rs`, `agent.rs`, `ledger.rs` (the sums), `filters.rs`, `quota.rs`, `cycle.rs` and
-//! `turn.rs` (the run), `explain.rs` (the same without giving), [`calls`] and `frameworks.rs`
-//! (what is told).
+//! - `types.rs`, `obstacle.rs`: inputs, outputs and the reasons for a missing offer
+//! - `agents/`: per-agent resources, filters and accounting
+//! - `frameworks/`: roles, suppression and offer constraints
+//! - `fairness/`: DRF order and quota
+//! - `cycle.rs`, `allocate.rs`: one cycle, and the allocation of one agent
+//! - `explain.rs`: runs the same checks without allocating
+//! - `amounts.rs`, `vec_map.rs`: compact containers
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -49,41 +50,41 @@ use self::frameworks::clients::Clients;
 pub use self::types::{Allocation, Part, Settings};
 use crate::state::reservations::owner_guard::GuardedRoles;
 
-/// A new leader's wait for the agents it knows.
+/// The condition that a new leader waits for before it allocates with quota.
 #[derive(Debug, Clone, Copy)]
 struct Recovery {
     agents_wanted: usize,
     ends: Timestamp,
 }
 
-/// The allocator.
+/// The allocator's state for one term.
 #[derive(Debug)]
 pub struct Allocator {
     settings: Settings,
-    /// Boxed: the list grows under a new leader, and must not move them all.
+    /// Boxed so that growing the list after an election does not move the entries.
     agents: Vec<Option<Box<Agent>>>,
     vacant: Vec<AgentIndex>,
-    /// Places of agents that are gone, which lists may still name.
+    /// Slots of removed agents that work lists may still refer to.
     vacating: Vec<AgentIndex>,
     by_agent_id: BTreeMap<AgentId, AgentIndex>,
     active_agents: usize,
     frameworks: BTreeMap<FrameworkId, Framework>,
     books: Books,
     filters: Filters,
-    /// Agents whose free resources and sums do not follow from what was told.
+    /// Agents whose free resources and ledger must be recomputed.
     stale: Vec<AgentIndex>,
-    /// Agents that the next run looks at.
+    /// Agents that the next cycle visits.
     asked: Vec<AgentIndex>,
-    /// Frameworks that may take, on any agent, what they did not before.
+    /// Clients that may now accept resources on any agent that they did not accept before.
     fresh: BTreeSet<NodeId>,
-    /// Agents of which quota withheld something.
+    /// Agents with resources that quota withheld.
     withheld: BTreeSet<AgentIndex>,
     recovery: Option<Recovery>,
     run: u64,
 }
 
 impl Allocator {
-    /// An allocator that knows of nothing yet.
+    /// Creates an empty allocator.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         let books = Books {
@@ -112,8 +113,8 @@ impl Allocator {
         }
     }
 
-    /// Says after an election how many agents are known. With quotas nothing is allocated
-    /// until enough of them are active or the wait ends (spec §8.6).
+    /// Starts recovery after an election. If quota is set, nothing is allocated until enough of the
+    /// known agents are active or the timeout expires.
     pub fn recover(&mut self, agents_known: usize, now: Timestamp) {
         let agents_wanted = agents_known.saturating_mul(self.settings.recovery_percent) / 100;
         self.recovery =
@@ -130,8 +131,8 @@ impl Allocator {
         }
         !is_over
     }
-    /// Works off at most so many agents that are new or changed, and says how many are left.
-    /// A run does it itself; a new leader does it before, in slices between other events.
+    /// Recomputes up to `agents_max` stale agents and returns how many remain. A cycle does this
+    /// itself; a new leader calls it earlier, in slices between other events.
     pub fn rebuild(&mut self, agents_max: usize) -> usize {
         for _ in 0..agents_max {
             let Some(index) = self.stale.pop() else { break };
@@ -140,25 +141,25 @@ impl Allocator {
         self.stale.len()
     }
 
-    /// What of an agent is neither used nor held nor unconfirmed, each shared volume once: what
-    /// an operator's call can have without a rescinded offer.
+    /// Returns an agent's resources that are not used, held or unconfirmed, with each shared volume
+    /// once. An operator call can use them without rescinding an offer.
     pub fn free(&mut self, agent_id: &AgentId) -> Resources {
         let Some(index) = self.by_agent_id.get(agent_id).copied() else {
             return Resources::new();
         };
         self.refresh(index).map_or_else(Resources::new, |agent| agent.free.all())
     }
-    /// Whether anything was told of an agent.
+    /// Returns whether the allocator knows the agent.
     #[must_use]
     pub fn knows(&self, agent_id: &AgentId) -> bool {
         self.by_agent_id.contains_key(agent_id)
     }
-    /// Whether there is a framework that something may be offered to.
+    /// Returns whether any framework is active.
     #[must_use]
     pub fn has_takers(&self) -> bool {
         self.frameworks.values().any(Framework::is_active)
     }
-    /// What was given to a framework and not given back.
+    /// Returns the resources that were allocated to a framework and not yet released.
     #[must_use]
     pub fn held(&self, framework_id: &FrameworkId, role: &Role, agent_id: &AgentId) -> Resources {
         let client = self.books.tree.find_client(role, framework_id);
@@ -166,12 +167,12 @@ impl Allocator {
         let held = client.zip(agent).and_then(|(client, agent)| agent.held.get(&client));
         held.cloned().unwrap_or_default()
     }
-    /// The dominant share of a role as (part, whole), unweighted; for metrics.
+    /// Returns a role's unweighted dominant share as (part, whole), for metrics.
     #[must_use]
     pub fn dominant_share(&self, role: &Role) -> Option<(u64, u64)> {
         self.books.tree.dominant_share(role)
     }
-    /// How many agents a framework refuses something of, in one role; for metrics.
+    /// Returns the number of agents on which a framework has a filter in this role, for metrics.
     #[must_use]
     pub fn refused_agents(&self, framework_id: &FrameworkId, role: &Role) -> usize {
         let client = self.books.tree.find_client(role, framework_id);
@@ -199,12 +200,12 @@ impl Allocator {
             self.asked.push(index);
         }
     }
-    /// The agent, brought up to date.
+    /// Recomputes an agent if it is stale, and returns it.
     fn refresh(&mut self, index: AgentIndex) -> Option<&Agent> {
         let agent = self.agents[index.0].as_mut()?;
         if std::mem::take(&mut agent.is_stale) {
             let has_changed = agent.recount(&mut self.books.kinds);
-            // What an ACCEPT leaves is both free and refused.
+            // Resources left by an ACCEPT are both free and filtered, so share their memory.
             if let Some(refused) = self.filters.any_of(index) {
                 agent.free.unreserved.share_entries(refused);
             }

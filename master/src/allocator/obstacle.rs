@@ -1,5 +1,4 @@
-//! Why a framework is offered nothing, as values: the check of a run that says no, and what it was
-//! measured by. Must not know how the checks work. Next: `constraints.rs`.
+//! The results of `explain`: the allocation check that failed and the figures behind it.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,58 +10,60 @@ use resources::types::role::Role;
 
 use super::types::MinAllocatable;
 
-/// The check that says no, of those that a run makes.
+/// The allocation check that prevents an offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
     /// The framework is not connected.
     Disconnected,
-    /// It wants no offers in this role.
+    /// The framework suppressed offers for this role.
     Suppressed,
-    /// A new leader with quotas waits for the agents that it knows.
+    /// Quota is set, and the new leader is waiting for agents to re-register.
     Recovering,
-    /// The agent is away, or is not to be used.
+    /// The agent is disconnected or deactivated.
     Inactive,
-    /// The whitelist does not name its host.
+    /// The agent's host is not on the whitelist.
     Unlisted,
-    /// It has gpus, which the framework does not ask for.
+    /// The agent has GPUs, and the framework lacks GPU_RESOURCES.
     Gpus,
-    /// It is in another region, which the framework does not know of.
+    /// The agent is in another region, and the framework lacks REGION_AWARE.
     Region,
-    /// It knows no roles below others.
+    /// The agent does not support hierarchical roles.
     FlatRoles,
-    /// The framework wants other agents.
+    /// The agent does not match the framework's offer constraints.
     Constraints,
-    /// The framework has refused what is free.
+    /// A decline filter covers the free resources.
     Refused,
-    /// Too little is free but what is guarded for other owners in its role.
+    /// Too little is free apart from resources guarded for other owners.
     Owner,
-    /// Quota leaves too little of what is free.
+    /// Quota allows too little of the free resources.
     Quota,
-    /// Too little is free.
+    /// The free resources are below the minimum for an offer.
     Resources,
-    /// The framework has an offer of all that is free: of shared volumes.
+    /// Only shared volumes are free, and the framework already has an offer of them.
     Offered,
 }
 
 impl Obstacle {
-    /// The next step, in one sentence.
+    /// Returns a one-sentence suggestion for the operator.
     #[must_use]
     pub const fn hint(self) -> &'static str {
         match self {
-            Self::Disconnected => "See why the framework does not subscribe",
+            Self::Disconnected => "Check why the framework is not subscribed",
             Self::Suppressed => "Have the framework revive its offers",
-            Self::Recovering => "Wait until most of the agents are back",
-            Self::Inactive => "Look at the agent; reactivate it if it was drained or deactivated",
-            Self::Unlisted => "Name the host in the whitelist of the masters",
+            Self::Recovering => "Wait until most agents have re-registered",
+            Self::Inactive => "Check the agent; reactivate it if it was drained or deactivated",
+            Self::Unlisted => "Add the host to the masters' --whitelist file",
             Self::Gpus => "Give the framework the capability GPU_RESOURCES",
             Self::Region => "Give the framework the capability REGION_AWARE",
             Self::FlatRoles => "Subscribe in a role without a slash, or upgrade the agent",
             Self::Constraints => "Loosen the constraints with which the framework subscribed",
-            Self::Refused => "Wait until the refusal ends, or have the framework revive its offers",
+            Self::Refused => {
+                "Wait until the filter expires, or have the framework revive its offers"
+            }
             Self::Owner => "Subscribe as the owner, or end the guard: `holdfast role unguard`",
-            Self::Quota => "Raise the limit of the role, or lower what others are guaranteed",
-            Self::Resources => "Free something on the agent, or add agents",
-            Self::Offered => "Have the framework answer its offers",
+            Self::Quota => "Raise the role's limit, or lower other roles' guarantees",
+            Self::Resources => "Free resources on the agent, or add agents",
+            Self::Offered => "Have the framework accept or decline its offers",
         }
     }
 }
@@ -71,82 +72,83 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Disconnected => "the framework is not connected",
-            Self::Suppressed => "the framework wants no offers in this role",
-            Self::Recovering => "the new leader waits for agents before it keeps to quotas",
-            Self::Inactive => "the agent is away or not to be used",
-            Self::Unlisted => "the whitelist does not name the host",
-            Self::Gpus => "the agent has gpus, which the framework does not ask for",
-            Self::Region => "the agent is in another region, which the framework does not know of",
-            Self::FlatRoles => "the agent knows no roles with a slash",
-            Self::Constraints => "the framework wants agents with other attributes",
-            Self::Refused => "the framework has refused what is free",
-            Self::Owner => "what is free is guarded for the principals that made it",
-            Self::Quota => "quota leaves too little of what is free",
+            Self::Suppressed => "the framework suppressed offers for this role",
+            Self::Recovering => "quota is set and the new leader is waiting for agents",
+            Self::Inactive => "the agent is disconnected or deactivated",
+            Self::Unlisted => "the host is not on the whitelist",
+            Self::Gpus => "the agent has GPUs and the framework lacks GPU_RESOURCES",
+            Self::Region => "the agent is in another region and the framework lacks REGION_AWARE",
+            Self::FlatRoles => "the agent does not support hierarchical roles",
+            Self::Constraints => "the agent does not match the framework's constraints",
+            Self::Refused => "the framework declined the free resources",
+            Self::Owner => "the free resources are guarded for their owners",
+            Self::Quota => "quota allows too little of the free resources",
             Self::Resources => "too little is free",
-            Self::Offered => "the framework has an offer of it already",
+            Self::Offered => "the free resources are already offered to the framework",
         })
     }
 }
 
-/// What a framework would be offered in one role, or why it is nothing.
+/// The offer that a framework would get in one role, or the reason why there is none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// The role.
     pub role: Role,
-    /// Of which agent; none when it is so on every agent.
+    /// The agent, or `None` if the finding applies to all agents.
     pub agent_id: Option<AgentId>,
-    /// The first check that says no; none when it would be offered what is free.
+    /// The first failing check, or `None` if an offer would be made.
     pub obstacle: Option<Obstacle>,
-    /// What of the agent is free for the framework; without an obstacle, what quota leaves of it.
+    /// The agent's resources that are free for the framework. Without an obstacle, the part that
+    /// quota allows.
     pub free: Resources,
     /// The numbers behind the obstacle.
     pub measure: Measure,
 }
 
-/// What a check has measured.
+/// The figures behind an obstacle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Measure {
-    /// Nothing: it is so or not.
+    /// The check has no figures.
     Nothing,
-    /// How long the refusal lasts from now on.
+    /// The remaining duration of the filter.
     Refusal(Duration),
-    /// What quota leaves, for each kind of which that is less than what is free.
+    /// The bound for each kind that quota restricts.
     Quota(Vec<Bound>),
-    /// What is there.
+    /// The minimum offer size and the holders of the other resources.
     Resources {
-        /// What an offer must hold at least.
+        /// The minimum size of an offer.
         minimum: MinAllocatable,
-        /// Who has the rest of the agent.
+        /// The holders of the agent's other resources.
         taken: Vec<(Taker, Resources)>,
     },
 }
 
-/// Who has something that is not free for a framework.
+/// The holder of resources that are not free for a framework.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Taker {
     /// Tasks and executors of a framework.
     Tasks(FrameworkId),
-    /// A framework that it is offered to, or that has just accepted it.
+    /// A framework that has them on offer or has just accepted them.
     Offer(FrameworkId),
-    /// Orders that the agent has not confirmed, and whatever else is kept from offers.
+    /// Unconfirmed orders, and other resources that are excluded from offers.
     Orders,
-    /// Other roles, for which it is reserved.
+    /// Reservations for other roles.
     Reservations,
 }
 
-/// How much of one kind quota leaves, and why. What is offered counts as consumed.
+/// The amount of one kind that quota allows, with its inputs. Offered resources count as consumed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bound {
-    /// The kind.
+    /// The resource name.
     pub kind: String,
-    /// What may go to the role.
+    /// The amount that the role may still get.
     pub left: Scalar,
-    /// The limit of the role or of the one above it, if it has one.
+    /// The limit of the role's top-level ancestor, if any.
     pub limit: Option<Scalar>,
-    /// What that role consumes.
+    /// The amount that this top-level role consumes.
     pub consumed: Scalar,
-    /// What all guarantees miss.
+    /// The sum of all unmet guarantees.
     pub missing: Scalar,
-    /// What is free on all agents to meet them.
+    /// The amount that is free on all agents to meet them.
     pub open: Scalar,
 }

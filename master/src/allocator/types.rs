@@ -1,7 +1,5 @@
-//! What the allocator is told, and what it answers: plain values that the leader makes from the
-//! replicated state. All resources, in and out, are in unallocated form (`allocation_role` is
-//! none): the role stands beside them. Must not know how the cycle works. Next:
-//! `obstacle.rs`.
+//! The allocator's inputs and outputs. All resources are in unallocated form (`allocation_role` is
+//! `None`), and the role is passed separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,29 +14,29 @@ use resources::types::shared_str::Text;
 
 use super::frameworks::constraints::Constraints;
 
-/// How long a refusal lasts when the framework does not say (spec §4.4).
+/// Default duration of a decline filter.
 pub const REFUSE_DEFAULT: Duration = Duration::from_secs(5);
-/// Longest refusal; longer ones are cut to it (spec §4.4).
+/// Maximum duration of a decline filter. Longer ones are capped.
 pub const REFUSE_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// What does not change while a leader leads.
+/// Allocator settings, fixed for the term.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Time between two runs; no refusal is shorter.
+    /// Time between cycles, and the minimum duration of a filter.
     pub allocation_interval: Duration,
-    /// What an offer must hold at least, where its framework does not say.
+    /// Minimum size of an offer, unless the framework sets its own.
     pub min_allocatable: MinAllocatable,
-    /// Whether agents with gpus are kept from frameworks that do not ask for them.
+    /// Whether agents with GPUs are offered only to frameworks with GPU_RESOURCES.
     pub filter_gpu_resources: bool,
-    /// Kinds that do not count for fairness.
+    /// Resource names that do not count towards fair shares.
     pub excluded_from_fairness: BTreeSet<String>,
-    /// Region of the masters: agents of another one go to region-aware frameworks only.
+    /// The masters' region. Agents in other regions are offered only to region-aware frameworks.
     pub region: Option<String>,
-    /// Hostnames of the agents that are offered at all; none means every agent.
+    /// Hostnames of the agents that may be offered; `None` allows all.
     pub whitelist: Option<BTreeSet<String>>,
-    /// How long a new leader with quotas waits for known agents before it allocates.
+    /// Maximum time that a new leader with quota waits for agents before it allocates.
     pub recovery_timeout: Duration,
-    /// Of how many known agents, in percent, it waits for.
+    /// Percentage of the known agents that it waits for.
     pub recovery_percent: usize,
 }
 
@@ -57,11 +55,11 @@ impl Default for Settings {
     }
 }
 
-/// Alternatives of which an offer must hold at least one; no alternative means no minimum.
+/// Alternative minimums, of which an offer must reach one. An empty list means no minimum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MinAllocatable(pub Vec<Quantities>);
 
-/// `cpus:0.01|mem:32` (spec §12).
+/// `cpus:0.01|mem:32`, as in Mesos.
 impl Default for MinAllocatable {
     fn default() -> Self {
         let parse = |text| Quantities::parse(text).expect("the default is well formed");
@@ -70,7 +68,7 @@ impl Default for MinAllocatable {
 }
 
 impl MinAllocatable {
-    /// Whether `amount_of` a kind reaches one of the alternatives.
+    /// Returns whether the amounts reach one of the alternatives.
     pub(super) fn is_reached(&self, amount_of: impl Fn(&str) -> i128) -> bool {
         self.0.is_empty()
             || self.0.iter().any(|wanted| {
@@ -79,42 +77,42 @@ impl MinAllocatable {
     }
 }
 
-/// What an agent is: changes when it registers again.
+/// The properties of an agent, which change only when it re-registers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AgentProfile {
-    /// Its hostname, for the whitelist and for constraints.
+    /// The hostname, for the whitelist and constraints.
     pub hostname: Text,
-    /// Its attributes, for constraints.
+    /// The attributes, for constraints.
     pub attributes: Box<[Attribute]>,
     /// Region of its fault domain.
     pub region: Option<Text>,
     /// Zone of its fault domain.
     pub zone: Option<Text>,
-    /// Whether it lacks HIERARCHICAL_ROLE: then it is not offered to roles with a slash.
+    /// Whether the agent lacks HIERARCHICAL_ROLE, so that it is not offered to nested roles.
     pub lacks_hierarchical_role: bool,
 }
 
-/// What an agent has, and what of it is not free. The offers that this allocator made are not
-/// in here: it remembers them itself.
+/// An agent's total and used resources. Offers are not included, since the allocator tracks them
+/// itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AgentResources {
-    /// `Agent::total`: the fold of its orders over what it confirmed.
+    /// `Agent::total`: the confirmed resources with all pending orders applied.
     pub total: Resources,
-    /// The part of `total` that unconfirmed orders made. It is not offered; what tasks use is
-    /// taken from it first.
+    /// The part of `total` created by unconfirmed orders. It is not offered, and task usage is
+    /// subtracted from it first.
     pub unconfirmed: Resources,
-    /// What tasks and executors use, per framework and role. Shared volumes may stand in
-    /// several of them, and several times in one.
+    /// Resources used by tasks and executors, per framework and role. A shared volume may appear in
+    /// several entries, and several times in one.
     pub used: PersistentMap<(FrameworkId, Role), Resources>,
 }
 
-/// Whether offers may be made: an agent with a live session that is not deactivated, a
-/// framework that is connected.
+/// Whether an agent or framework takes part in allocation. An agent must be connected and not
+/// deactivated; a framework must be connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// They may.
+    /// Offers may be made.
     Active,
-    /// They may not. What is allocated stays counted.
+    /// No offers are made. Existing allocations still count.
     Inactive,
 }
 
@@ -133,24 +131,24 @@ pub struct Capabilities {
     pub region_aware: bool,
 }
 
-/// What a framework asks for: its info and the subscription's extras.
+/// The parts of a framework's subscription that affect allocation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FrameworkView {
-    /// Whose it is, for the owner guard.
+    /// The framework's principal, for the owner guard.
     pub principal: Option<Principal>,
-    /// Its roles.
+    /// The subscribed roles.
     pub roles: BTreeSet<Role>,
-    /// Those of them that it wants no offers for.
+    /// The roles with suppressed offers.
     pub suppressed: BTreeSet<Role>,
-    /// What it understands.
+    /// The framework's capabilities.
     pub capabilities: Capabilities,
-    /// Its own minimum per role, in place of the default (`FrameworkInfo.offer_filters`).
+    /// Minimum offer size per role, overriding the default (`FrameworkInfo.offer_filters`).
     pub min_allocatable: BTreeMap<Role, MinAllocatable>,
-    /// Which agents it wants per role; a role without an entry wants all.
+    /// Offer constraints per role. A role without an entry accepts all agents.
     pub constraints: BTreeMap<Role, Constraints>,
 }
 
-/// A call named a role that the framework does not have: all of the call is void (spec §4.4).
+/// A call named a role that the framework does not have, so the whole call is ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnknownRole;
 
@@ -159,17 +157,17 @@ pub struct UnknownRole;
 pub struct Part {
     /// The agent.
     pub agent_id: AgentId,
-    /// What of it.
+    /// The allocated resources.
     pub resources: Resources,
 }
 
-/// All that one run gives to a framework in a role: one OFFERS event.
+/// Everything that one cycle allocates to a framework in a role: one OFFERS event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Allocation {
-    /// Who.
+    /// The receiving framework.
     pub framework_id: FrameworkId,
-    /// In which role.
+    /// The role that the resources are allocated to.
     pub role: Role,
-    /// An offer each, in the order of the run.
+    /// One part per offer, in allocation order.
     pub parts: Vec<Part>,
 }

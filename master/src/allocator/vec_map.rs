@@ -1,8 +1,7 @@
-//! A map for the few frameworks or roles that have something of one agent: a sorted list, one
-//! block of memory, where a tree would begin with room for eleven. Must not know what it holds.
-//! Next: `agent.rs`.
+//! A small map stored as a sorted vector, for the few frameworks or roles on one agent. A
+//! `BTreeMap` would allocate eleven slots for its first entry.
 
-/// Values by key.
+/// A map backed by a sorted vector.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Few<K, V>(Vec<(K, V)>);
 
@@ -24,12 +23,13 @@ impl<K: Ord, V> Few<K, V> {
         let at = self.find(key).ok()?;
         Some(&mut self.0[at].1)
     }
-    /// The value, `value` when there was none; says whether there was none.
+    /// Returns the value for `key`, inserting `value` if there is none, and whether it was
+    /// inserted.
     pub(super) fn get_or_insert(&mut self, key: K, value: V) -> (&mut V, bool) {
         match self.find(&key) {
             Ok(at) => (&mut self.0[at].1, false),
             Err(at) => {
-                // Most have one, and a list would begin with room for four.
+                // Most maps have one entry, and `Vec` would reserve four.
                 if self.is_empty() {
                     self.0.reserve_exact(1);
                 }

@@ -1,5 +1,4 @@
-//! `host:port`, the one form in which addresses come in by flag and go out to clients. Must not
-//! know what listens there. Next: `flags.rs`.
+//! The `host:port` form used in flags and in addresses advertised to clients.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,13 +13,13 @@ pub struct Address {
     port: u16,
 }
 
-/// Why a text is no [`Address`].
+/// The reason why a string is not a valid [`Address`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidAddress {
     /// There is no colon before a port.
     #[error("expected host:port")]
     NoPort,
-    /// The part before the port is empty or holds a blank.
+    /// The host is empty or contains invalid characters.
     #[error("expected a host name or an IP address before the port")]
     Host,
     /// The part after the colon is not a port.
@@ -29,27 +28,27 @@ pub enum InvalidAddress {
 }
 
 impl Address {
-    /// The host, without the brackets of an IPv6 address.
+    /// Returns the host, without the brackets of an IPv6 address.
     #[must_use]
     pub fn host(&self) -> &str {
         &self.host
     }
-    /// The port.
+    /// Returns the port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
     }
-    /// Whether it means every interface: right for listening, useless for a client.
+    /// Returns whether the host means all interfaces, which clients cannot connect to.
     #[must_use]
     pub fn is_wildcard(&self) -> bool {
         self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
     }
-    /// The same host with another port.
+    /// Returns the same host with another port.
     #[must_use]
     pub fn with_port(&self, port: u16) -> Self {
         Self { host: self.host.clone(), port }
     }
-    /// The IPv4 address of the host when it is written as one; names are not looked up.
+    /// Returns the IPv4 address of a literal or of `localhost`, without a DNS lookup.
     #[must_use]
     pub fn ipv4(&self) -> Option<Ipv4Addr> {
         if self.host == "localhost" { Some(Ipv4Addr::LOCALHOST) } else { self.host.parse().ok() }

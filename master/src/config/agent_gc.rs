@@ -1,22 +1,21 @@
-//! Flags that say when absent agents are forgotten. Must not decide which may be. Next:
-//! `dormant.rs`.
+//! Flags for the garbage collection of absent agents.
 
 use std::time::Duration;
 
 use super::flags::{duration, duration_text};
 use crate::leader::Forgetting;
 
-/// When absent agents are forgotten.
+/// Garbage collection of absent agents.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ForgettingFlags {
-    /// Time between looks for absent agents to forget; one that holds a reservation, a volume, an
-    /// order or a task never is, nor a gone one
+    /// Time between garbage collections of absent agents; gone agents and agents with reservations,
+    /// volumes, orders or tasks are always kept
     #[arg(long, value_name = "DURATION", default_value = "15mins", value_parser = duration)]
     pub registry_gc_interval: Duration,
-    /// Absence after which an agent that holds nothing is forgotten; it comes back under its id
+    /// Absence after which an empty agent is removed; it can still re-register under its id
     #[arg(long, value_name = "DURATION", default_value = "2weeks", value_parser = duration)]
     pub registry_max_agent_age: Duration,
-    /// Absent agents beyond which the longest absent that hold nothing are forgotten
+    /// Number of absent agents above which the longest absent empty ones are removed
     #[arg(long, value_name = "N", default_value_t = 102_400)]
     pub registry_max_agent_count: usize,
 }
@@ -29,7 +28,7 @@ impl ForgettingFlags {
             count_max: self.registry_max_agent_count,
         }
     }
-    /// These flags in Mesos' spelling.
+    /// Returns these flags under their Mesos names.
     pub(super) fn values(&self) -> [(&'static str, String); 3] {
         [
             ("registry_gc_interval", duration_text(self.registry_gc_interval)),

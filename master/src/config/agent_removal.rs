@@ -1,18 +1,17 @@
-//! Flags that bound how many agents are marked unreachable. Must not decide when. Next:
-//! `dormant.rs`.
+//! Flags that limit how many agents are marked unreachable.
 
 use std::time::Duration;
 
 use super::flags::{duration, duration_text};
 use crate::leader::{Rate, Removal, Share};
 
-/// How agents are marked unreachable.
+/// Limits on marking agents unreachable.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RemovalFlags {
-    /// Most agents that may be marked unreachable in a time, as n/duration [default: any number]
+    /// Maximum rate at which agents are marked unreachable, such as 1/10mins [default: unlimited]
     #[arg(long, value_name = "N/DURATION", value_parser = rate)]
     pub agent_removal_rate_limit: Option<Rate>,
-    /// Share of the agents that may become unreachable at once; of more, none is marked
+    /// Maximum share of agents to mark unreachable at once; if more fail, none is marked
     #[arg(long, value_name = "N%", default_value = "100%", value_parser = share)]
     pub recovery_agent_removal_limit: Share,
 }
@@ -21,7 +20,7 @@ impl RemovalFlags {
     pub(super) const fn removal(&self) -> Removal {
         Removal { limit: self.recovery_agent_removal_limit, rate: self.agent_removal_rate_limit }
     }
-    /// These flags in Mesos' spelling.
+    /// Returns these flags under their Mesos names.
     pub(super) fn values(&self) -> Vec<(&'static str, String)> {
         let mut values =
             vec![("recovery_agent_removal_limit", share_text(self.recovery_agent_removal_limit))];
@@ -39,7 +38,7 @@ fn rate(text: &str) -> Result<Rate, String> {
     if rate.count == 0 || rate.per == Duration::ZERO { Err(expected()) } else { Ok(rate) }
 }
 
-/// Per cent with up to four decimals, exactly.
+/// Parses a percentage with up to four decimals, exactly.
 fn share(text: &str) -> Result<Share, String> {
     let expected = || "expected a percentage such as 80%".to_owned();
     let number = text.strip_suffix('%').ok_or_else(expected)?;

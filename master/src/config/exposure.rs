@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use super::{Address, Config};
 
 impl Config {
-    /// One warning for each thing that anybody on the network can do, with its remedy.
+    /// Returns one warning, with its remedy, for each action that is open to the whole network.
     #[must_use]
     pub fn exposures(&self) -> Vec<String> {
         let is_on = |flag: &str| self.flags.get(flag).is_some_and(|value| value == "true");
@@ -56,7 +56,8 @@ impl Config {
     }
 }
 
-/// Other names than `localhost` count as reachable, without a lookup.
+/// Returns whether an address is local. Names other than `localhost` count as reachable, without a
+/// lookup.
 fn is_loopback(address: &Address) -> bool {
     let host = address.host();
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())

@@ -1,5 +1,4 @@
-//! The flags of `holdfast master` as text and numbers, before they are checked together. Must
-//! not open a file or judge a combination: that is `mod.rs`. Next: `dormant.rs`.
+//! The flags of `holdfast master` and their help texts. `mod.rs` validates them together.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,25 +18,25 @@ const LISTEN_DEFAULT: &str = "127.0.0.1:5050";
 /// with a unit, such as `300ms`, `15secs` or `10mins`.
 #[derive(Debug, Clone, Args)]
 pub struct Flags {
-    /// This master's number, unique for ever in the cluster
+    /// This master's id; never reuse one within a cluster
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub id: u64,
-    /// Public address: HTTP APIs, and gRPC for agents
+    /// Public listen address for the HTTP APIs and for agents (gRPC)
     #[arg(long, value_name = "HOST:PORT", default_value = LISTEN_DEFAULT)]
     pub listen: String,
-    /// Address given to clients and peers [default: --listen]
+    /// Address advertised to clients and peers [default: --listen]
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// Raft between masters [default: the port of --listen + 1000]
+    /// Listen address for Raft traffic between masters [default: the port of --listen + 1000]
     #[arg(long, value_name = "HOST:PORT")]
     pub peer_listen: Option<String>,
-    /// Answer leader detection of clients that are given zk://HOST:PORT/mesos [default: off]
+    /// Serve leader detection for clients that use zk://HOST:PORT/mesos [default: off]
     #[arg(long, value_name = "HOST:PORT")]
     pub zk_listen: Option<String>,
     /// Peer addresses of the initial members; one entry makes a one-master cluster
     #[arg(long, value_name = "1=HOST:PORT,…")]
     pub peers: Option<String>,
-    /// Ask this cluster to be added as a learner, instead of --peers
+    /// Join the cluster of this master as a learner, instead of using --peers
     #[arg(long, value_name = "[PRINCIPAL:SECRET@]HOST:PORT")]
     pub join: Option<String>,
     /// Data directory
@@ -46,19 +45,19 @@ pub struct Flags {
     /// Credentials in Mesos' JSON form, as `path` or `file://path`
     #[arg(long, value_name = "FILE")]
     pub credentials: Option<String>,
-    /// Ask for credentials on every HTTP endpoint but /health, /ready, /version and /redirect
+    /// Require authentication on all HTTP endpoints except /health, /ready, /version and /redirect
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub authenticate_http: bool,
-    /// Ask for credentials on read-only HTTP endpoints
+    /// Require authentication on read-only HTTP endpoints
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub authenticate_http_readonly: bool,
-    /// Ask for credentials on mutating HTTP endpoints and on /api/v1
+    /// Require authentication on mutating HTTP endpoints and on /api/v1
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub authenticate_http_readwrite: bool,
-    /// Ask frameworks for credentials
+    /// Require frameworks to authenticate
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub authenticate_http_frameworks: bool,
@@ -66,18 +65,18 @@ pub struct Flags {
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub authenticate_frameworks: bool,
-    /// Refuse agents that present no credential
+    /// Require agents to authenticate
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub authenticate_agents: bool,
-    /// Access control lists as in Mesos: JSON, or a file of it as `path` or `file://path`
+    /// Mesos access control lists: inline JSON, or a file as `path` or `file://path`
     #[arg(long, value_name = "JSON|FILE")]
     pub acls: Option<String>,
-    /// Megabytes of the trail of requests that this master keeps; 0 for none, and no refused
-    /// request goes into the log either
+    /// Size limit of this master's audit log in megabytes; 0 disables it, and denied requests are
+    /// then not replicated either
     #[arg(long, value_name = "N", default_value_t = 64)]
     pub audit_trail_mb: u32,
-    /// Roles that frameworks may have and quota and weights may be set for, beside `*`
+    /// Roles allowed for frameworks, quota and weights, in addition to `*` [default: any role]
     #[arg(long, value_name = "ROLE,…")]
     pub roles: Option<String>,
     /// Whether frameworks may run tasks as root
@@ -87,23 +86,23 @@ pub struct Flags {
     /// Time between heartbeats of the leader
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = duration)]
     pub heartbeat_interval: Duration,
-    /// Shortest silence after which a master stands for election; the longest is twice it
+    /// Minimum time without a leader before a master starts an election; the maximum is twice this
     #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = duration)]
     pub election_timeout: Duration,
     /// Time between pings of an agent
     #[arg(long, value_name = "DURATION", default_value = "15secs", value_parser = duration)]
     pub agent_ping_timeout: Duration,
-    /// Pings that an agent may miss
+    /// Number of missed pings after which an agent is marked unreachable
     #[arg(long, value_name = "N", default_value = "5")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub max_agent_ping_timeouts: u32,
-    /// Time between runs of the allocator
+    /// Time between allocation cycles
     #[arg(long, value_name = "DURATION", default_value = "1secs", value_parser = duration)]
     pub allocation_interval: Duration,
     /// Time after which an unused offer is rescinded [default: never]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub offer_timeout: Option<Duration>,
-    /// What an offer must hold at least, one of several; empty for no minimum
+    /// Minimum size of an offer, as alternatives separated by `|`; empty for no minimum
     #[arg(long, value_name = "NAME:AMOUNT;…|…", default_value = "cpus:0.01|mem:32")]
     pub min_allocatable_resources: String,
     /// Whether only frameworks with GPU_RESOURCES are offered agents with GPUs
@@ -111,28 +110,28 @@ pub struct Flags {
     #[arg(default_value = "true", default_missing_value = "true")]
     #[arg(action = clap::ArgAction::Set)]
     pub filter_gpu_resources: bool,
-    /// File of the hostnames of agents that are offered, one a line; `*` for all
+    /// File with the hostnames of the agents to offer, one per line; `*` for all
     #[arg(long, value_name = "FILE")]
     pub whitelist: Option<String>,
-    /// Time that agents, and frameworks at least, get to come back after a change of leader
+    /// Time for agents to re-register after a leader change; frameworks get at least this long
     #[arg(long, value_name = "DURATION", default_value = "10mins", value_parser = duration)]
     pub agent_reregister_timeout: Duration,
-    /// Time after an election at which allocation starts in any case, where there is quota
+    /// With quota, the maximum time that a new leader waits for agents before it allocates
     #[arg(long, value_name = "DURATION", default_value = "10mins", value_parser = duration)]
     pub allocator_recovery_timeout: Duration,
-    /// Share of the known agents after whose return it starts before that
+    /// With quota, the fraction of known agents that a new leader waits for before it allocates
     #[arg(long, value_name = "0…1", default_value = "0.8", value_parser = share)]
     pub allocator_agent_recovery_factor: f64,
-    /// Weights of roles for a cluster that was never given any, deprecated in Mesos
+    /// Initial role weights, used only if the cluster has none (deprecated in Mesos)
     #[arg(long, value_name = "ROLE=WEIGHT,…")]
     pub weights: Option<String>,
-    /// How agents are marked unreachable
+    /// Limits on marking agents unreachable
     #[command(flatten)]
     pub removal: RemovalFlags,
-    /// When absent agents are forgotten
+    /// Garbage collection of absent agents
     #[command(flatten)]
     pub forgetting: ForgettingFlags,
-    /// Who may watch
+    /// Event stream and log file
     #[command(flatten)]
     pub watching: WatchingFlags,
     /// Certificates
@@ -143,12 +142,12 @@ pub struct Flags {
     pub dormant: DormantFlags,
 }
 
-/// Parses a duration of the command line.
+/// Parses a duration flag.
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     resources::format::parse::duration(text).map_err(|error| error.to_string())
 }
 
-/// Parses a share of a whole.
+/// Parses a fraction from 0 to 1.
 fn share(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(share) if (0.0..=1.0).contains(&share) => Ok(share),
@@ -156,7 +155,7 @@ fn share(text: &str) -> Result<f64, String> {
     }
 }
 
-/// A duration as Mesos prints one: the largest unit that gives a whole number.
+/// Formats a duration as Mesos does, in the largest unit that gives a whole number.
 pub(super) fn duration_text(duration: Duration) -> String {
     const UNITS: [(u128, &str); 8] = [
         (604_800_000_000_000, "weeks"),

@@ -5,7 +5,7 @@ use edge::flag_value;
 
 use super::flags::duration;
 
-/// A dormant flag with what the user gave and what holds otherwise.
+/// An ignored flag, with its given and default values.
 pub(super) struct Entry<'a> {
     pub(super) name: &'static str,
     pub(super) given: Option<&'a str>,
@@ -19,22 +19,22 @@ macro_rules! dormant {
         }
         switches { $($switch:ident = $switch_default:literal, $switch_why:literal;)* }
     ) => {
-        /// Flags that parse and change nothing. None means that the user gave nothing.
+        /// Flags that are accepted but have no effect. `None` means that the flag is not set.
         #[derive(Debug, Clone, Default, clap::Args)]
         pub struct DormantFlags {
             $(#[doc = $option_why]
-            #[arg(help = concat!("Accepted for Mesos and ignored: ", $option_why))]
+            #[arg(help = concat!("Ignored (accepted for Mesos): ", $option_why))]
             #[arg(long, value_name = "VALUE", value_parser = $parser)]
             pub $option: Option<String>,)*
             $(#[doc = $switch_why]
-            #[arg(help = concat!("Accepted for Mesos and ignored: ", $switch_why))]
+            #[arg(help = concat!("Ignored (accepted for Mesos): ", $switch_why))]
             #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
             #[arg(default_missing_value = "true", value_parser = switch)]
             pub $switch: Option<String>,)*
         }
 
         impl DormantFlags {
-            /// The warning for a flag that was set, by its name in `/flags`.
+            /// Returns the warning for a flag that was set, given its name in `/flags`.
             #[must_use]
             pub fn warning(name: &str) -> String {
                 let why = match name {
@@ -127,7 +127,7 @@ mod tests {
         let command = DormantFlags::augment_args(Command::new("master"));
         for flag in command.get_arguments() {
             let help = flag.get_help().unwrap().to_string();
-            let reason = help.strip_prefix("Accepted for Mesos and ignored: ").unwrap();
+            let reason = help.strip_prefix("Ignored (accepted for Mesos): ").unwrap();
             let expected = format!("--{} is ignored: {reason}", flag.get_long().unwrap());
             assert_eq!(DormantFlags::warning(flag.get_id().as_str()), expected);
         }

@@ -1,5 +1,4 @@
-//! `--join URL`: the cluster that a new master asks to take it in. Must not know how it is asked.
-//! Next: `flags.rs`.
+//! Parses `--join URL`, which names the cluster that a new master joins.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,36 +7,36 @@ use thiserror::Error;
 
 use super::address::{Address, InvalidAddress};
 
-/// A cluster by one of its masters, and who asks.
+/// The address of a master in the cluster to join, with optional credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Join {
     /// Public address of any master of the cluster.
     pub address: Address,
-    /// Whether it speaks TLS, where the URL says so; otherwise it does as this master does.
+    /// Whether to use TLS, if the URL has a scheme. Otherwise this master's own setting applies.
     pub is_secure: Option<bool>,
-    /// Name and secret, when the cluster asks for them.
+    /// Principal and secret, if the cluster requires authentication.
     pub credential: Option<(String, String)>,
 }
 
-/// Why a text is no [`Join`].
+/// The reason why a string is not a valid [`Join`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidJoin {
     /// The address of a master does not parse.
     #[error("expected [http[s]://][principal:secret@]host:port, {0}")]
     Address(InvalidAddress),
-    /// What stands before the address is not `principal:secret`.
+    /// The part before the `@` is not `principal:secret`.
     #[error("expected principal:secret before the '@'")]
     Credential,
-    /// Another scheme, or a path.
+    /// The URL has an unsupported scheme or a path.
     #[error("expected http://host:port or https://host:port, without a path")]
     Url,
-    /// TLS towards a cluster, and nothing to judge its certificate by.
-    #[error("expected --tls-cert and --tls-key beside https://")]
+    /// The URL uses TLS, but this master has no TLS configuration.
+    #[error("https:// requires --tls-cert and --tls-key")]
     NoIdentity,
 }
 
 impl Join {
-    /// Decides the scheme: the one of the URL, else that of this master's own listener.
+    /// Resolves the scheme: from the URL if it has one, otherwise from this master's listener.
     pub(super) fn resolved(self, has_identity: bool) -> Result<Self, InvalidJoin> {
         match self.is_secure.unwrap_or(has_identity) {
             true if !has_identity => Err(InvalidJoin::NoIdentity),
@@ -83,7 +82,7 @@ impl fmt::Display for Join {
     }
 }
 
-/// A secret must not reach a log.
+/// Omits the secret, so that it cannot reach a log.
 impl fmt::Debug for Join {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

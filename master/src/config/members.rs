@@ -1,15 +1,14 @@
-//! Who the members are, by flag: the initial ones of a new cluster, or the cluster to be added
-//! to. Must not know how a member is reached. Next: `dormant.rs`.
+//! Validates `--peers` and `--join`, which determine this master's cluster.
 
 use resources::types::id::MasterId;
 
 use super::{Address, ConfigError, Flags, InvalidAddress, Join, Peers};
 
 impl Flags {
-    /// The initial members with this master among them, or the cluster to join.
+    /// Returns the initial members, which include this master, or the cluster to join.
     pub(super) fn members(&self, id: MasterId) -> Result<(Peers, Option<Join>), ConfigError> {
         match (&self.peers, &self.join) {
-            // It knows its cluster: the members stand in its log.
+            // An initialised master reads the members from its log.
             (None, None) if raft::is_initialised(&self.work_dir) => Ok((Peers::new(), None)),
             (None, None) => Err(ConfigError::NoPeers),
             (Some(_), Some(_)) => Err(ConfigError::PeersAndJoin),
@@ -35,14 +34,14 @@ fn peers(text: &str) -> Result<Peers, ConfigError> {
         let (id, at) = entry.split_once('=').ok_or_else(|| fail("found no '='".to_owned()))?;
         let id = match id.trim().parse::<u64>() {
             Ok(id) if id > 0 => MasterId(id),
-            _ => return Err(fail("the id is a whole number from 1".to_owned())),
+            _ => return Err(fail("the id must be a positive integer".to_owned())),
         };
         let at: Address = at.trim().parse().map_err(|e: InvalidAddress| fail(e.to_string()))?;
         if at.is_wildcard() {
             return Err(fail("the address must be one that the peers can reach".to_owned()));
         }
         if peers.insert(id, at).is_some() {
-            return Err(fail(format!("the id {id} stands there twice")));
+            return Err(fail(format!("the id {id} is listed twice")));
         }
     }
     if peers.is_empty() { Err(ConfigError::NoPeers) } else { Ok(peers) }

@@ -1,7 +1,13 @@
-//! From flags to a checked configuration: what is said twice must agree, files named by a flag
-//! must be readable, and each mistake is one line with the flag, the value and what was
-//! expected. Must not open sockets or data. Reading order: `address.rs`, `join.rs`, `flags.rs`,
-//! `members.rs`, `tls.rs`, `dormant.rs`, `offers.rs`, this file.
+//! Validates the flags of `holdfast master` and builds its configuration. Each error is one line
+//! with the flag, its value and what was expected. Validation reads the files that flags name, but
+//! opens no socket or database. See docs/configuration.md.
+//!
+//! - `flags.rs`: the main flags and their help texts
+//! - `agent_gc.rs`, `agent_removal.rs`, `observability.rs`, `tls.rs`: groups of flags
+//! - `ignored.rs`: Mesos flags that have no effect
+//! - `members.rs`, `offers.rs`: validation of membership and allocator flags
+//! - `address.rs`, `join.rs`: value types
+//! - `exposure.rs`: warnings about unprotected listeners
 
 mod address;
 mod agent_gc;
@@ -35,56 +41,56 @@ pub use flags::Flags;
 pub use ignored::DormantFlags;
 pub use join::{InvalidJoin, Join};
 
-/// Distance of the default peer port from the public port.
+/// Offset of the default peer port from the public port.
 const PEER_PORT_DISTANCE: u16 = 1000;
-/// Shortest heartbeat that a busy machine keeps up with.
+/// Shortest heartbeat interval that a busy machine can sustain.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(10);
-/// Longest election timeout that still makes sense: agents ping every few seconds.
+/// Longest useful election timeout, given that agents are pinged every few seconds.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(60);
-/// Bounds of the ping timeout, as in Mesos (spec §12).
+/// Allowed range of the ping timeout, as in Mesos.
 const PING_TIMEOUT: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(15 * 60);
 
-/// How much of a value that may be a whole file is named in an error.
+/// Maximum number of characters quoted in an error, since a value may be a whole file.
 const NAMED_CHARACTERS_MAX: usize = 60;
 
 /// Peer addresses by master.
 type Peers = BTreeMap<MasterId, Address>;
 
-/// The checked configuration of a master.
+/// The validated configuration of a master.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// This master's number.
+    /// This master's id.
     pub id: MasterId,
-    /// Where HTTP and gRPC are served.
+    /// Listen address for HTTP and gRPC.
     pub listen: Address,
-    /// What clients and peers are told instead of [`Config::listen`].
+    /// Address advertised to clients and peers in place of [`Config::listen`].
     pub advertise: Address,
-    /// The IP address of [`Config::advertise`], as far as it is known without looking it up.
+    /// The IP address of [`Config::advertise`], if known.
     pub ip: Option<IpAddr>,
-    /// Where peers connect.
+    /// Listen address for Raft peers.
     pub peer_listen: Address,
-    /// Where leader detection of `zk://…/mesos` is answered; none for nowhere.
+    /// Listen address for `zk://…/mesos` leader detection, if enabled.
     pub zk_listen: Option<Address>,
-    /// Peer addresses of the initial members, this master among them; none when it joins.
+    /// Peer addresses of the initial members, including this master. Empty with `--join`.
     pub peers: BTreeMap<MasterId, Address>,
-    /// The cluster to be added to, when it is none of the initial members.
+    /// The existing cluster to join, if any.
     pub join: Option<Join>,
     /// Data directory.
     pub work_dir: PathBuf,
-    /// What proves who this master is, and whom it trusts.
+    /// TLS certificates and trusted authorities.
     pub identities: Identities,
-    /// Who may log in, and where a login is asked for.
+    /// Credentials, and the endpoints that require them.
     pub authenticator: Authenticator,
-    /// Who may do what.
+    /// The access control lists.
     pub authorizer: Authorizer,
-    /// Bytes of the trail of requests that are kept.
+    /// Size limit of the audit log, in bytes.
     pub audit_bytes: u64,
-    /// The only roles that are allowed, `*` among them; none when every role is.
+    /// The allowed roles, including `*`; `None` allows all.
     pub whitelist: Option<BTreeSet<Role>>,
-    /// Weights of roles, for a cluster that was never given any.
+    /// Initial role weights, used only if the cluster has none.
     pub weights: BTreeMap<Role, Weight>,
-    /// Whether frameworks of the user root are admitted.
+    /// Whether frameworks may run as root.
     pub admits_root: bool,
     /// Time between heartbeats of the leader.
     pub heartbeat: Duration,
@@ -94,29 +100,29 @@ pub struct Config {
     pub agent_ping_timeout: Duration,
     /// Pings that an agent may miss.
     pub agent_pings_missed_max: u32,
-    /// How resources are allocated.
+    /// Allocator settings.
     pub allocator: allocator::Settings,
-    /// Age at which an unused offer is rescinded; none for never.
+    /// Age at which an unused offer is rescinded; `None` disables the timeout.
     pub offer_timeout: Option<Duration>,
-    /// Least time that agents and frameworks get to come back to a new leader.
+    /// Minimum time for agents and frameworks to reconnect to a new leader.
     pub agent_reregister_timeout: Duration,
-    /// How agents are marked unreachable.
+    /// Limits on marking agents unreachable.
     pub removal: leader::Removal,
-    /// How absent agents are forgotten.
+    /// Garbage collection of absent agents.
     pub forgetting: leader::Forgetting,
-    /// Most subscribers of events.
+    /// Maximum number of event stream subscribers.
     pub subscribers_max: usize,
-    /// Where this program's log is to be read.
+    /// The log file served as `/master/log`.
     pub log_file: Option<PathBuf>,
-    /// How much is logged.
+    /// The log verbosity.
     pub verbosity: Verbosity,
     /// Every flag with its value in Mesos' spelling, for `/flags` and `/state`.
     pub flags: BTreeMap<String, String>,
-    /// Flags that the user gave and that change nothing yet.
+    /// Flags that were set but have no effect.
     pub dormant: Vec<&'static str>,
 }
 
-/// Why the flags make no configuration. Exit status 2.
+/// An invalid flag or combination of flags. The exit status is 2.
 #[derive(Debug, Error)]
 pub enum ConfigError {
     /// An address does not parse.
@@ -126,10 +132,10 @@ pub enum ConfigError {
         flag: &'static str,
         /// Its value.
         value: String,
-        /// What is wrong.
+        /// The parse error.
         reason: InvalidAddress,
     },
-    /// `--listen` is a wildcard and `--advertise` is missing or one, too.
+    /// The address to advertise is a wildcard.
     #[error("--advertise: expected an address that clients can reach, because --{flag} is {value}")]
     Wildcard {
         /// The flag with the wildcard.
@@ -137,18 +143,18 @@ pub enum ConfigError {
         /// Its value.
         value: Address,
     },
-    /// The default of `--peer-listen` would be no port.
-    #[error("--peer-listen: expected host:port, because port {listen_port} + 1000 is no port")]
+    /// The default port of `--peer-listen` would exceed 65535.
+    #[error("--peer-listen: expected host:port, because port {listen_port} + 1000 exceeds 65535")]
     PeerPort {
         /// The port of `--listen`.
         listen_port: u16,
     },
-    /// Neither `--peers` nor `--join` says who the members are.
+    /// Neither `--peers` nor `--join` is set.
     #[error(
         "--peers: expected 1=host:port,…; a single entry makes a one-master cluster; or --join"
     )]
     NoPeers,
-    /// Both say it.
+    /// Both `--peers` and `--join` are set.
     #[error("--join: expected without --peers, which names the initial members of a new cluster")]
     PeersAndJoin,
     /// `--join` does not parse.
@@ -159,7 +165,7 @@ pub enum ConfigError {
     Peer {
         /// The entry.
         entry: String,
-        /// What is wrong.
+        /// The parse error.
         reason: String,
     },
     /// This master's id is not among the peers.
@@ -167,17 +173,17 @@ pub enum ConfigError {
     OwnId {
         /// This master's id.
         id: MasterId,
-        /// The ids that are there.
+        /// The ids listed in `--peers`.
         found: String,
     },
-    /// A duration does not fit another one or its limits.
+    /// A duration is out of range or conflicts with another.
     #[error("--{flag} {value:?}: expected {expected}")]
     Duration {
         /// The flag.
         flag: &'static str,
         /// Its value.
         value: Duration,
-        /// What would be right.
+        /// The allowed range.
         expected: String,
     },
     /// A file named by a flag cannot be read or has the wrong content.
@@ -187,38 +193,38 @@ pub enum ConfigError {
         flag: &'static str,
         /// The path as given.
         path: String,
-        /// What is wrong.
+        /// The read or parse error.
         reason: String,
     },
-    /// One entry of `--roles` is no role.
+    /// An entry of `--roles` is not a valid role.
     #[error("--roles '{entry}': expected a role, {reason}")]
     Role {
         /// The entry.
         entry: String,
-        /// What is wrong.
+        /// The parse error.
         reason: InvalidRole,
     },
-    /// A value that has no meaning.
+    /// Any other invalid value.
     #[error("--{flag} '{value}': {reason}")]
     Value {
         /// The flag.
         flag: &'static str,
         /// Its value.
         value: String,
-        /// What is wrong.
+        /// The parse error.
         reason: String,
     },
-    /// Authentication is asked for and nobody could pass it.
-    #[error("--{flag}: expected --credentials beside it")]
+    /// Authentication is required, but no credentials are configured.
+    #[error("--{flag}: requires --credentials")]
     NoCredentials {
-        /// The flag that asks for authentication.
+        /// The flag that requires authentication.
         flag: &'static str,
     },
 }
 
 impl Config {
-    /// Where this master's peers reach it: a wildcard of `--peer-listen` is no address, so the
-    /// host of `--advertise` takes its place.
+    /// Returns the address at which peers reach this master. If `--peer-listen` is a wildcard, uses
+    /// the host of `--advertise`.
     #[must_use]
     pub fn peer_address(&self) -> Address {
         match self.peer_listen.is_wildcard() {
@@ -229,10 +235,10 @@ impl Config {
 }
 
 impl Flags {
-    /// Checks the flags together and reads the files they name.
+    /// Validates the flags and reads the files that they name.
     ///
     /// # Errors
-    /// The first mistake, in one line.
+    /// Returns the first error found.
     pub fn into_config(self) -> Result<Config, ConfigError> {
         let listen = address("listen", &self.listen)?;
         let advertise = match &self.advertise {
@@ -405,7 +411,7 @@ impl Flags {
             put(&name, value);
         }
         if let Some(join) = join {
-            // Without its secret.
+            // The `Display` form omits the secret.
             put("join", join.to_string());
         }
         for (name, value) in self.forgetting.values() {
@@ -436,7 +442,7 @@ fn address(flag: &'static str, value: &str) -> Result<Address, ConfigError> {
     value.parse().map_err(|reason| ConfigError::Address { flag, value: value.to_owned(), reason })
 }
 
-/// `*` is always allowed, as in Mesos.
+/// Parses `--roles`. As in Mesos, `*` is always allowed.
 fn whitelist(text: &str) -> Result<BTreeSet<Role>, ConfigError> {
     let mut roles = BTreeSet::from([Role::star()]);
     for entry in text.split(',').filter(|entry| !entry.is_empty()) {

@@ -1,21 +1,20 @@
-//! Flags about those who watch what happens, by events or by the log. Must not know what they are
-//! told. Next: `dormant.rs`.
+//! Flags for the event stream and the log file.
 
 use std::path::PathBuf;
 
-/// Who may watch.
+/// Event stream and log file.
 #[derive(Debug, Clone, clap::Args)]
 pub struct WatchingFlags {
-    /// Most subscribers of the operator event stream; one more, and the oldest has to go
+    /// Maximum number of operator event stream subscribers; beyond it, the oldest is disconnected
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub max_operator_event_stream_subscribers: usize,
-    /// File that somebody else writes this program's log into; shown as /master/log
+    /// File that this master's log is redirected to, served as /master/log
     #[arg(long, value_name = "FILE")]
     pub external_log_file: Option<PathBuf>,
 }
 
 impl WatchingFlags {
-    /// These flags in Mesos' spelling.
+    /// Returns these flags under their Mesos names.
     pub(super) fn values(&self) -> impl Iterator<Item = (&'static str, String)> {
         let subscribers_max = self.max_operator_event_stream_subscribers.to_string();
         let log_file = self.external_log_file.as_ref();

@@ -1,5 +1,4 @@
-//! The flags about offers: how the allocator is set up, which agents are offered, and what roles
-//! weigh. Next: `mod.rs`.
+//! Validates the flags for the allocator, the agent whitelist and role weights.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +13,10 @@ use crate::allocator::Settings;
 use crate::allocator::types::MinAllocatable;
 
 impl Flags {
-    /// How resources are allocated.
+    /// Builds the allocator settings.
     ///
     /// # Errors
-    /// The first flag that has no meaning, or names a file that cannot be read.
+    /// Fails on the first invalid flag or unreadable file.
     pub(super) fn allocator(&self) -> Result<Settings, ConfigError> {
         let defaults = Settings::default();
         Ok(Settings {
@@ -43,7 +42,7 @@ impl Flags {
         Ok(MinAllocatable(parts.collect::<Result<_, _>>()?))
     }
 
-    /// The hostnames of the whitelist; none when every agent is offered.
+    /// Reads the whitelisted hostnames. Returns `None` if all agents are offered.
     fn agents_offered(&self) -> Result<Option<BTreeSet<String>>, ConfigError> {
         let Some(given) = self.whitelist.as_deref().filter(|given| *given != "*") else {
             return Ok(None);
@@ -58,10 +57,10 @@ impl Flags {
         Ok(Some(names.map(str::to_owned).collect()))
     }
 
-    /// Weights by role. Each role must be one that is allowed.
+    /// Parses `--weights`.
     ///
     /// # Errors
-    /// The first entry that is none.
+    /// Fails on the first entry that is malformed or names a role that is not allowed.
     pub(super) fn role_weights(
         &self,
         allowed: Option<&BTreeSet<Role>>,
@@ -85,7 +84,7 @@ impl Flags {
         entries.collect()
     }
 
-    /// These flags in Mesos' spelling.
+    /// Returns these flags under their Mesos names.
     pub(super) fn offer_values(&self) -> Vec<(String, String)> {
         let mut values = vec![
             ("allocation_interval", duration_text(self.allocation_interval)),
@@ -102,11 +101,11 @@ impl Flags {
     }
 }
 
-/// A share of a whole in percent, rounded.
+/// Converts a fraction to a rounded percentage.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "the flag takes 0 to 1 and nothing else"
+    reason = "the flag is restricted to the range 0 to 1"
 )]
 fn percent(share: f64) -> usize {
     (share * 100.0).round() as usize

@@ -1,5 +1,4 @@
-//! Certificates by flag: those of the public listener and those between masters. Must not know
-//! who connects. Next: `dormant.rs`.
+//! TLS flags for the public listener and for connections between masters.
 
 use std::path::PathBuf;
 
@@ -8,52 +7,51 @@ use tls::{Clients, Files, Part, Tls};
 
 use super::ConfigError;
 
-/// Flags about certificates. Files are PEM, and are read again when they change.
+/// TLS flags. Files are in PEM format and are reloaded when they change.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct TlsFlags {
-    /// Certificate of the public listener, with those between it and its authority: with it all
-    /// of --listen speaks TLS
+    /// Certificate chain of the public listener; enables TLS for everything on --listen
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<String>,
-    /// Key of that certificate
+    /// Private key for --tls-cert
     #[arg(long, value_name = "FILE")]
     pub tls_key: Option<String>,
-    /// Authority of clients' certificates: with it every agent must show one; others may
+    /// CA for client certificates; agents must then present one, and other clients may
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<String>,
-    /// Let --zk-listen speak TLS too, with the certificate of --tls-cert; few of its clients can
+    /// Use TLS on --zk-listen too, with --tls-cert; few ZooKeeper clients support it
     #[arg(long, num_args = 0..=1, require_equals = true, requires_if("true", "tls_cert"))]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub zk_tls: bool,
-    /// Certificate of this master among its peers: with it masters speak TLS to each other, and
-    /// every peer must show a certificate for the host of a master
+    /// Certificate for connections between masters; enables mutual TLS, and every peer must present
+    /// a certificate for a master's host
     #[arg(long, value_name = "FILE")]
     pub peer_tls_cert: Option<String>,
-    /// Key of that certificate
+    /// Private key for --peer-tls-cert
     #[arg(long, value_name = "FILE")]
     pub peer_tls_key: Option<String>,
-    /// Authority of the peers' certificates [default: the file of --peer-tls-cert]
+    /// CA for peer certificates [default: the file of --peer-tls-cert]
     #[arg(long, value_name = "FILE")]
     pub peer_tls_ca: Option<String>,
 }
 
-/// The identities of a master.
+/// A master's TLS identities.
 #[derive(Debug, Clone, Default)]
 pub struct Identities {
-    /// Towards everybody but its peers; none without TLS.
+    /// The identity for clients and agents; `None` without TLS.
     pub public: Option<Tls>,
-    /// Whether agents must show a certificate.
+    /// Whether agents must present a certificate.
     pub certifies_agents: bool,
-    /// Whether clients of `zk://` meet the public identity.
+    /// Whether the ZooKeeper listener uses the public identity.
     pub covers_zk: bool,
-    /// Towards its peers; none without TLS.
+    /// The identity for peers; `None` without TLS.
     pub peer: Option<Tls>,
-    /// Whether the peers' authority is another one than that of agents and clients.
+    /// Whether peers have a different CA from agents and clients.
     pub has_peer_authority: bool,
 }
 
 impl TlsFlags {
-    /// Reads the files.
+    /// Loads the certificates and keys.
     pub(super) fn identities(&self) -> Result<Identities, ConfigError> {
         let public = ["tls-cert", "tls-key", "tls-ca"];
         let given = [&self.tls_cert, &self.tls_key, &self.tls_ca];
@@ -74,7 +72,7 @@ impl TlsFlags {
         })
     }
 
-    /// These flags in Mesos' spelling.
+    /// Returns these flags under their Mesos names.
     pub(super) fn values(&self) -> impl Iterator<Item = (&'static str, &String)> {
         let values = [
             ("tls_cert", &self.tls_cert),
@@ -99,7 +97,7 @@ fn identity(
     let fail = |flag, path: String, reason| Err(ConfigError::File { flag, path, reason });
     match (&cert, &ca) {
         (None, Some(ca)) => {
-            let reason = format!("expected --{cert_flag} and --{key_flag} beside it");
+            let reason = format!("requires --{cert_flag} and --{key_flag}");
             return fail(ca_flag, ca.display().to_string(), reason);
         }
         (None, None) if key.is_none() => return Ok(None),

@@ -1,6 +1,5 @@
-//! Events, as they follow from the effects of one command. Whatever is large is shared with the
-//! state; operations are named only, because the state keeps them for longer than any event.
-//! Pure. Next: `../machine.rs`.
+//! Derives events from the effects of one command. Large values are shared with the state.
+//! Operations are referenced by id, because the state retains them longer than any event.
 
 use std::sync::Arc;
 
@@ -16,50 +15,50 @@ use crate::state::reservations::ownership::leases::Warning;
 use crate::state::reservations::safeguards::Safeguarded;
 use crate::state::{Agent, Framework, State, Task};
 
-/// Something that happened.
+/// A change in the cluster that subscribers are notified of.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// A task of a framework is launched.
+    /// A task was launched.
     TaskAdded(Arc<Task>, Arc<FrameworkInfo>),
-    /// A task stands elsewhere.
+    /// A task's status changed.
     TaskUpdated(Arc<Task>, Arc<FrameworkInfo>),
-    /// An agent is new, or back after nobody waited for it.
+    /// An agent was added, or returned after it was unreachable or unregistered.
     AgentAdded(Arc<Agent>),
-    /// An agent is away or back, differs in what it says of itself, or is to be used otherwise.
+    /// An agent went away or returned, or its info or activation changed.
     AgentUpdated(Arc<Agent>),
-    /// Nobody waits for an agent: it is unreachable, has left, or was given up.
+    /// An agent became unreachable, unregistered or gone.
     AgentRemoved(AgentId),
-    /// A framework is new. Without its tasks, as in the next.
+    /// A framework was added. Framework events omit the tasks.
     FrameworkAdded(Arc<Framework>),
-    /// A framework comes, goes, or says other things of itself.
+    /// A framework connected, disconnected or changed its info.
     FrameworkUpdated(Arc<Framework>),
-    /// A framework is no more.
+    /// A framework was removed.
     FrameworkRemoved(Arc<Framework>),
-    /// An operation is accepted, or has ended.
+    /// An operation was accepted or completed.
     OperationUpdated(OperationId, OperationState),
-    /// The resources of an operation are others: from its acceptance on, and back if it fails.
+    /// An operation's resource conversion was applied on acceptance, or undone on failure.
     Converted(OperationId, Outcome),
-    /// Something reserved, or a volume, was given up with its agent.
+    /// A reservation or volume was lost because its agent was marked gone.
     Lost(AgentId, Box<Resource>),
-    /// A role has another quota, or none.
+    /// A role's quota was set or removed.
     QuotaUpdated(Role, Option<Box<Quota>>),
-    /// A reservation is given back soon, unless it is renewed.
+    /// A reservation's lease expires soon unless it is renewed.
     Expiring(Box<Warning>),
-    /// Volumes are protected, thrown away, or no longer so.
+    /// Volumes were protected, unprotected, trashed or restored.
     Safeguarded(Box<Safeguarded>),
 }
 
-/// What became of an operation's resources.
+/// The direction of an operation's resource conversion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// What it takes is gone, and what it makes is there.
+    /// The consumed resources were replaced by the produced ones.
     Done,
-    /// All is as it was before it.
+    /// The conversion was rolled back.
     Undone,
 }
 
 impl Event {
-    /// How much of the history it takes up.
+    /// Returns the event's relative memory cost.
     pub(super) const fn weight(&self) -> usize {
         match self {
             Self::AgentAdded(_)
@@ -80,8 +79,8 @@ impl Event {
     }
 }
 
-/// What a command's effects tell. What failed is undone after everything else, the last
-/// first: one operation may have worked on what another one made.
+/// Derives the events of one command. Failed operations are undone last and in reverse order,
+/// because an operation may have used the output of an earlier one.
 pub(super) fn of(state: &State, effects: &[Effect]) -> Vec<Event> {
     let (mut events, mut undone) = (Vec::new(), Vec::new());
     for effect in effects {
@@ -143,7 +142,7 @@ fn changed(state: &State, change: &Change, events: &mut Vec<Event>) {
         Change::FrameworkSubscribed(id)
         | Change::FrameworkUpdated(id)
         | Change::FrameworkDisconnected(id) => {
-            // One that is removed in the same moment is told of as removed alone.
+            // A framework that the same command removes is reported only as removed.
             events.extend(state.framework(id).map(|framework| {
                 let outline = Arc::new(framework.outline());
                 match change {

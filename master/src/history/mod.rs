@@ -1,7 +1,8 @@
-//! What happened lately, for those who watch: every replica keeps it beside its state, so that a
-//! new leader goes on telling where the last one ended. Derived from what was applied alone, and
-//! therefore the same on every master. It is bounded, no part of the state, and begins anew where
-//! a replica starts from a snapshot. Must not know who watches. Next: `history/event.rs`.
+//! A bounded history of recent events, for the event stream.
+//!
+//! Every replica derives it from the applied entries alone, so it is the same on all masters and a
+//! subscriber can resume after a failover. It is not part of the state, and restarts empty when a
+//! replica loads a snapshot. `event.rs` derives the events from effects.
 
 mod event;
 
@@ -16,22 +17,23 @@ use thiserror::Error;
 pub use self::event::{Event, Outcome};
 use crate::state::{Effect, Moment, State};
 
-/// How much is kept, by [`Event::weight`]: some ten thousands of events, and some ten MiB. One
-/// more comes before the oldest goes, and must not double the room of the list.
+/// Maximum total [`Event::weight`]: tens of thousands of events, or tens of MiB. It is one below a
+/// power of two because an event is pushed before the oldest is dropped, which must not double the
+/// deque's capacity.
 const WEIGHT_MAX: usize = (1 << 16) - 1;
 
-/// Where an event stands: its entry of the log, and its number in there, from 1. Told to clients,
-/// who go on behind it at any master.
+/// The position of an event: its log index and its number within that entry. Clients can resume
+/// from it at any master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// The entry.
+    /// Index of the log entry.
     pub index: LogIndex,
-    /// The number.
+    /// Number of the event within the entry, starting at 1.
     pub number: u32,
 }
 
 impl Place {
-    /// Behind everything that an entry has brought.
+    /// Returns the cursor after all events of an entry.
     #[must_use]
     pub const fn behind(index: LogIndex) -> Self {
         Self { index, number: u32::MAX }
@@ -48,15 +50,15 @@ impl fmt::Display for Place {
     }
 }
 
-/// A text that names no place.
+/// A string that is not a valid cursor.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("expected an index of the log, or the place of an event such as 57-3")]
+#[error("expected a log index, or an event cursor such as 57-3")]
 pub struct InvalidPlace;
 
 impl FromStr for Place {
     type Err = InvalidPlace;
     fn from_str(text: &str) -> Result<Self, InvalidPlace> {
-        // A sign is no part of a number here.
+        // Reject a leading `+`, which `parse` would accept.
         let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
         let (index, number) = text.split_once('-').map_or((text, None), |(i, n)| (i, Some(n)));
         if !is_plain(index) || !number.is_none_or(is_plain) {
@@ -68,32 +70,32 @@ impl FromStr for Place {
     }
 }
 
-/// An event with its place and its time.
+/// An event with its cursor and time.
 #[derive(Debug, Clone)]
 pub struct Record {
-    /// Where it stands.
+    /// The event's position.
     pub place: Place,
-    /// Wall time of its entry, for display.
+    /// Wall time of the event's entry, for display.
     pub at: Timestamp,
-    /// What happened.
+    /// The event.
     pub event: Event,
 }
 
-/// What happened behind a place is not known here any more, or never was.
+/// The events after a cursor are not retained on this master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("what happened then is not kept any more")]
+#[error("the requested events are no longer retained")]
 pub struct Forgotten;
 
-/// The last events.
+/// The most recent events.
 #[derive(Debug)]
 pub struct History {
     records: VecDeque<Record>,
-    /// Everything behind this place is here. Not known between a snapshot and the next entry.
+    /// All events after this cursor are retained. `None` between a snapshot and the next entry.
     since: Option<Place>,
     weight: usize,
 }
 
-/// That of a log from its first entry on.
+/// The history of a replica that starts at the beginning of the log.
 impl Default for History {
     fn default() -> Self {
         Self { since: Some(Place::behind(LogIndex(0))), ..Self::anew() }
@@ -101,13 +103,13 @@ impl Default for History {
 }
 
 impl History {
-    /// That of a replica which knows nothing of how its state came about.
+    /// Creates the history of a replica that starts from a snapshot.
     #[must_use]
     pub const fn anew() -> Self {
         Self { records: VecDeque::new(), since: None, weight: 0 }
     }
 
-    /// Takes in what a command did. `state` is as the command left it.
+    /// Records the events of one command. `state` is the state after the command.
     pub fn follow(&mut self, state: &State, now: Moment, effects: &[Effect]) {
         self.since.get_or_insert(Place::behind(LogIndex(now.index.0.saturating_sub(1))));
         for event in event::of(state, effects) {
@@ -128,10 +130,10 @@ impl History {
         }
     }
 
-    /// What happened behind a place, oldest first.
+    /// Returns the events after a cursor, oldest first.
     ///
     /// # Errors
-    /// When not all of it is here.
+    /// Fails if some of them are not retained.
     pub fn after(&self, place: Place) -> Result<impl Iterator<Item = &Record>, Forgotten> {
         if self.since.is_none_or(|since| place < since) {
             return Err(Forgotten);
@@ -140,12 +142,12 @@ impl History {
         Ok(self.records.range(begin..))
     }
 
-    /// The last events that are kept, oldest first.
+    /// Returns the last `count` events, oldest first.
     pub fn last(&self, count: usize) -> impl Iterator<Item = &Record> {
         self.records.range(self.records.len().saturating_sub(count)..)
     }
 
-    /// The earliest place that one can go on from; none while it is not known.
+    /// Returns the earliest valid cursor, if it is known yet.
     #[must_use]
     pub const fn since(&self) -> Option<Place> {
         self.since

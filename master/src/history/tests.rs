@@ -1,4 +1,4 @@
-//! What the history keeps, and from where on.
+//! Tests cursors and retention of the event history.
 
 use resources::types::id::AgentId;
 
@@ -52,7 +52,7 @@ fn the_oldest_make_room_and_are_told_of() {
     assert_eq!(places(&history, "2").unwrap().len(), WEIGHT_MAX);
 }
 
-/// A replica that starts from a snapshot knows nothing of how its state came about.
+/// A replica that starts from a snapshot has no events from before it.
 #[test]
 fn a_snapshot_begins_anew() {
     let mut history = History::anew();

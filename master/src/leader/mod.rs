@@ -1,16 +1,14 @@
-//! The leader: one event loop around the pure core. It drains everything that is waiting, lets
-//! the core act once on it under the apply lock, and carries out what comes back. It must not
-//! decide anything itself, and never waits while it carries out.
+//! The leader: one event loop around a pure core.
 //!
-//! Reading order: `view.rs`, `handle.rs`, `reading.rs` and `watching.rs` (what the edges hold);
-//! then the pure part: `event.rs`, `request.rs` and `scheduler.rs` (the vocabulary), `core.rs`,
-//! `decided.rs`, `applied.rs`, `agents.rs`, `rules.rs`, `calls.rs`, `explaining.rs`,
-//! `subscribing.rs`, `scheduling.rs`, `accepting.rs`, `answers.rs`, and what they keep:
-//! `sessions.rs`, `liveness.rs`, `frameworks.rs`, `offers.rs`, `inverse.rs`, `tasks.rs`,
-//! `feedback.rs`, `reclaiming.rs`, `counts.rs`; `messages.rs`, `constraints.rs`, `display.rs`; then
-//! the shell: `intake.rs`, `turn.rs`, `office.rs`, `clock.rs`, `propose.rs` (times, ids, batches),
-//! `outbox.rs`, `hearing.rs`, `streams.rs`, `waiting.rs`; beside the loop, `relaying.rs` and
-//! `steward.rs`.
+//! Each iteration drains pending input, turns it into events, runs the core on them under the apply
+//! lock, and executes the resulting actions. The loop makes no decisions itself and never blocks
+//! while it executes actions. All leader state is soft and is discarded when the term ends;
+//! anything that must survive a failover is proposed to the Raft log.
+//!
+//! - `types/`: events, actions, requests and replies (pure)
+//! - `core/`: the decisions, as a function from state, event and time to actions (pure)
+//! - `runtime/`: the rest of the event loop: batching, clocks, queues and leadership changes
+//! - `handle/`: the interface that the API layer uses to reach the loop and to read the state
 
 pub mod core;
 mod handle;
@@ -65,38 +63,39 @@ use self::types::event::Event;
 use crate::allocator;
 use crate::machine::Replica;
 
-/// How often the loop looks at what moves without an event.
+/// Interval between ticks, which drive all timers.
 const TICK: Duration = Duration::from_millis(100);
-/// Messages that the core takes in at once, so that the apply lock is held shortly.
+/// Maximum number of events that one iteration collects, to keep the apply lock short.
 const DRAINED_MESSAGES_MAX: usize = 1_024;
-/// Messages of agents beside them: a call takes a few turns, and is not to wait for a whole herd.
+/// Maximum number of agent messages per iteration. A call takes several iterations and must not
+/// wait behind a thundering herd of agents.
 const DRAINED_OF_AGENTS_MAX: usize = 128;
 
-/// Turns left to other tasks before a batch is closed: larger batches, fewer fsyncs.
+/// Number of yields to other tasks before a batch is closed. Larger batches need fewer fsyncs.
 const GATHERING_TURNS: usize = 2;
 
-/// How a leader is set up.
+/// Configuration of the leader.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Which master this is.
+    /// This master's identity.
     pub identity: MasterIdentity,
-    /// Wall time, for display.
+    /// Source of wall time, used for display.
     pub wall: WallClock,
     /// `--agent-ping-timeout`: interval of the pings.
     pub agent_ping_timeout: Duration,
     /// `--max-agent-ping-timeouts`: unanswered pings until a session is closed.
     pub agent_pings_missed_max: u32,
-    /// The longest election timeout: past it without a quorum, streams are ended.
+    /// The longest election timeout. Streams are closed after this long without a quorum.
     pub election_timeout_max: Duration,
-    /// How resources are allocated: `--allocation-interval`, `--min-allocatable-resources`,
-    /// `--filter-gpu-resources`, `--whitelist`, and more.
+    /// Allocator settings: `--allocation-interval`, `--min-allocatable-resources`,
+    /// `--filter-gpu-resources`, `--whitelist` and others.
     pub allocator: allocator::Settings,
-    /// `--offer-timeout`: age at which an unused offer is taken back.
+    /// `--offer-timeout`: age at which an unused offer is rescinded.
     pub offer_timeout: Option<Duration>,
-    /// `--agent-reregister-timeout`: time that agents, and at least frameworks, get to come back
-    /// to a new leader.
+    /// `--agent-reregister-timeout`: time for agents to re-register with a new leader, and the
+    /// minimum time for frameworks to resubscribe.
     pub agent_reregister_timeout: Duration,
-    /// Weights for a cluster that was never given any.
+    /// Initial role weights, used only if the cluster has none.
     pub weights: BTreeMap<Role, Weight>,
     /// `--recovery-agent-removal-limit`, `--agent-removal-rate-limit`.
     pub removal: Removal,
@@ -115,20 +114,21 @@ pub struct Leader {
     waiting: Waiting,
     raft: watch::Receiver<NodeLeadership>,
     sink: Option<mpsc::UnboundedReceiver<AppliedBatch<Replica>>>,
-    /// The term that is being assumed.
+    /// The term for which this master is becoming leader.
     assuming: Option<Term>,
     has_quorum: bool,
     following: Following,
     is_cluster_id_stored: bool,
     sessions_revision: u64,
     inbox: mpsc::Receiver<Inbox>,
-    /// Apart, because agents wait for room where calls are refused: they would leave them none.
+    /// A separate queue, because agents wait for capacity while calls are rejected when there is
+    /// none. In a shared queue, agents would starve calls.
     agents_inbox: mpsc::Receiver<Inbox>,
     jobs: JoinSet<Job>,
     hearing: Hearing,
-    /// The task behind `hearing`.
+    /// The task behind `agent_reader`.
     reading: JoinSet<()>,
-    /// Each ends when its scheduler's stream does.
+    /// One task per scheduler stream, which completes when the stream closes.
     watchers: JoinSet<StreamId>,
     leadership: watch::Sender<Leadership>,
     sessions: watch::Sender<SessionViews>,
@@ -136,7 +136,7 @@ pub struct Leader {
     shutdown: CancellationToken,
 }
 
-/// What ran beside the loop.
+/// The result of a background task of the loop.
 pub(crate) enum Job {
     Landed(Landed),
     Barrier(Result<(), ProposeError>),
@@ -144,11 +144,11 @@ pub(crate) enum Job {
     ClusterIdStored(Result<(), ClusterIdError>),
 }
 
-/// Cluster time at the election, and everything applied since.
+/// Cluster time at the election, and the stream of batches applied since.
 type Assumed = (Timestamp, mpsc::UnboundedReceiver<AppliedBatch<Replica>>);
 
 impl Leader {
-    /// Starts the loop of a master. It leads whenever the node does.
+    /// Starts the event loop. It acts as leader whenever the Raft node is the leader.
     #[must_use]
     pub fn start(node: Node<Replica>, config: Config) -> Handle {
         let (inbox_sender, inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
@@ -232,7 +232,7 @@ impl Leader {
                 }
                 Some(message) = self.agents_inbox.recv() => self.take_in(message, &mut events),
                 _ = ticks.tick() => self.ticked(&mut events),
-                // A new leader goes on as soon as nothing else waits.
+                // A new leader rebuilds the next slice of its allocator as soon as it is idle.
                 () = tokio::task::yield_now(), if self.core.is_rebuilding() => {}
             }
             self.gather(&mut events).await;
@@ -241,8 +241,8 @@ impl Leader {
         self.end().await;
     }
 
-    /// Takes in whatever else is there, and leaves a little time for more: a batch costs one
-    /// fsync, however many commands are in it.
+    /// Collects other pending input and yields briefly to let more arrive: a batch costs one fsync
+    /// regardless of its size.
     async fn gather(&mut self, events: &mut Vec<Event>) {
         let mut of_agents = 0;
         for turn in 0..=GATHERING_TURNS {
@@ -293,15 +293,15 @@ impl Leader {
         self.store_cluster_id();
     }
 
-    /// The public addresses of all members. One that this master has not met since its start is
-    /// listed under the address that it announced when it last led, if it ever did.
+    /// Returns the public addresses of all members. For a member that this master has not contacted
+    /// since it started, uses the address announced when that member last led, if any.
     fn master_addresses(&self) -> Vec<String> {
         let announced = |id| self.node.read(|it| it.state().advertised(id).map(str::to_owned));
         let members = self.node.membership().into_iter();
         members.filter_map(|member| member.advertise.or_else(|| announced(member.id))).collect()
     }
 
-    /// Every master keeps the cluster's name, to tell peers of another cluster.
+    /// Persists the cluster id, which every master needs to reject peers from another cluster.
     fn store_cluster_id(&mut self) {
         if self.is_cluster_id_stored {
             return;

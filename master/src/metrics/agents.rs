@@ -1,4 +1,4 @@
-//! Agents by state, and how they came. Next: `amounts.rs`.
+//! Metrics of agent states, registrations and transitions.
 
 use super::inputs::Facts;
 use super::{Sample, count, number};
@@ -15,7 +15,7 @@ pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
             .mesos(mesos)
     };
     let registrations = |mesos: &'static str, kind: &'static str, value: u64| {
-        let help = "Agents that this process registered as the leader.";
+        let help = "Agent registrations handled by this process as leader.";
         Sample::counter("master_agent_registrations_total", help, value)
             .label("kind", kind)
             .mesos(mesos)
@@ -46,12 +46,12 @@ pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
 }
 
 fn moved(to: &'static str, value: u64) -> Sample {
-    let help = "Agents that came to a state under this process as the leader.";
+    let help = "Agent state transitions while this process was leader.";
     Sample::counter("master_agent_changes_total", help, value).label("to", to)
 }
 
-/// What Mesos counts in several ways. No agent is shut down here because it was away, and no
-/// registration takes the place of another agent.
+/// Returns Mesos' removal counters. Some are always zero: this master never shuts down an agent for
+/// being away, and a registration never replaces another agent.
 fn removals(agents: &AgentCounts) -> impl Iterator<Item = Sample> {
     let removed = agents.unreachable + agents.unregistered + agents.gone;
     let named = [

@@ -1,5 +1,4 @@
-//! Resources of the cluster: what there is, what is used, reserved and offered.
-//! Next: `roles.rs`.
+//! Metrics of the cluster's total, used, reserved and offered resources.
 
 use resources::resource::value::Scalar;
 
@@ -44,7 +43,8 @@ fn plain(facts: &Facts) -> Vec<Sample> {
     samples.collect()
 }
 
-/// Mesos' dashboards want the names; agents declare nothing revocable.
+/// Returns the revocable metrics, which Mesos dashboards expect although agents declare no
+/// revocable resources.
 fn revocable(facts: &Facts) -> Vec<Sample> {
     let (totals, used) = (&facts.state.totals, &facts.state.used);
     let each = totals.iter(Claim::Revocable).zip(used.iter(Claim::Revocable));
@@ -73,7 +73,7 @@ fn reserved(facts: &Facts) -> Vec<Sample> {
     reserved.chain(volumes).collect()
 }
 
-/// A share, 0 of nothing.
+/// Returns `part / whole`, or 0 if `whole` is zero.
 fn ratio(part: Scalar, whole: Scalar) -> f64 {
     if whole.is_positive() { part.to_f64() / whole.to_f64() } else { 0.0 }
 }

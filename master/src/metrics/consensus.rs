@@ -1,5 +1,4 @@
-//! Where this master stands in the log, how fast its disk is, and what it did about leaders
-//! that died. Next: `../http/read.rs`.
+//! Raft metrics: log indexes, disk latency, divergence checks and failover.
 
 use super::inputs::RaftFacts;
 use super::{Sample, count, flag, number};
@@ -7,13 +6,13 @@ use super::{Sample, count, flag, number};
 pub(super) fn samples(raft: &RaftFacts) -> Vec<Sample> {
     let mut samples = vec![
         Sample::gauge("master_raft_term", "Term of this master.", count(raft.term)),
-        Sample::gauge("master_raft_last_log_index", "Last entry.", count(raft.last_log)),
-        Sample::gauge("master_raft_committed_index", "Committed entry.", count(raft.committed)),
-        Sample::gauge("master_raft_applied_index", "Applied entry.", count(raft.applied)),
-        Sample::gauge("master_raft_snapshot_index", "Last entry of the newest snapshot.", {
+        Sample::gauge("master_raft_last_log_index", "Last log index.", count(raft.last_log)),
+        Sample::gauge("master_raft_committed_index", "Commit index.", count(raft.committed)),
+        Sample::gauge("master_raft_applied_index", "Applied index.", count(raft.applied)),
+        Sample::gauge("master_raft_snapshot_index", "Last index in the newest snapshot.", {
             count(raft.snapshot)
         }),
-        Sample::gauge("master_raft_purged_index", "Last entry that the log dropped.", {
+        Sample::gauge("master_raft_purged_index", "Last index purged from the log.", {
             count(raft.purged)
         }),
         Sample::gauge("master_raft_masters", "Members of the cluster.", number(raft.masters))
@@ -21,13 +20,13 @@ pub(super) fn samples(raft: &RaftFacts) -> Vec<Sample> {
         Sample::only_mesos("registrar/log/recovered", flag(raft.applied >= raft.committed)),
     ];
     if let Some(p50) = raft.commit_p50 {
-        let help = "Median of the log's commits, each with one sync.";
+        let help = "Median latency of a log write, including its fsync.";
         samples.push(Sample::gauge("master_raft_fsync_p50_seconds", help, p50.as_secs_f64()));
         let milliseconds = p50.as_secs_f64() * 1000.0;
         samples.push(Sample::only_mesos("registrar/state_store_ms/p50", milliseconds));
     }
     if let Some(p99) = raft.commit_p99 {
-        let help = "99th percentile of the log's commits, each with one sync.";
+        let help = "99th percentile latency of a log write, including its fsync.";
         samples.push(
             Sample::gauge("master_raft_fsync_p99_seconds", help, p99.as_secs_f64())
                 .mesos("registrar/log/fsync_p99_secs"),
@@ -61,17 +60,17 @@ fn comparison(raft: &RaftFacts) -> [Sample; 6] {
         ),
         Sample::gauge(
             "master_raft_disk_stalled_seconds",
-            "How long this master's disk has owed an answer; 0 while it is in time.",
+            "Duration of the current disk stall; 0 if the disk is responsive.",
             raft.disk_stalled.unwrap_or_default().as_secs_f64(),
         ),
         Sample::counter(
             "master_raft_divergences_total",
-            "How often this master's state was found to differ.",
+            "Number of times this master's state diverged from the majority.",
             raft.compared.divergences,
         ),
         Sample::counter(
             "master_raft_follower_losses_total",
-            "How often a follower of this master had lost entries that it acknowledged.",
+            "Number of times a follower lost entries that it had acknowledged.",
             raft.follower_losses,
         ),
     ]
@@ -83,17 +82,17 @@ fn timing(raft: &RaftFacts) -> Vec<Sample> {
         for (family, help, value) in [
             (
                 "master_raft_heartbeat_interval_seconds",
-                "Interval of a leader's heartbeats, after the disk was measured.",
+                "Heartbeat interval, adjusted for the measured disk latency.",
                 timing.heartbeat,
             ),
             (
                 "master_raft_election_timeout_seconds",
-                "Shortest election timeout, after the disk was measured.",
+                "Minimum election timeout, adjusted for the measured disk latency.",
                 timing.election_timeout,
             ),
             (
                 "master_raft_start_sync_p99_seconds",
-                "99th percentile of the synced writes at the start.",
+                "99th percentile fsync latency measured at startup.",
                 timing.sync_p99,
             ),
         ] {
@@ -101,7 +100,7 @@ fn timing(raft: &RaftFacts) -> Vec<Sample> {
         }
     }
     if let Some(since) = raft.last_quorum_ack {
-        let help = "Time since a quorum last took this master for the leader.";
+        let help = "Time since a quorum last acknowledged this master as leader.";
         samples.push(Sample::gauge(
             "master_raft_last_quorum_ack_seconds",
             help,
@@ -119,11 +118,11 @@ fn failover(raft: &RaftFacts) -> Vec<Sample> {
         ("unknown", counts.found_unknown),
     ];
     let probes = found.map(|(verdict, value)| {
-        let help = "Leaders that were looked for after their connections ended, by verdict.";
+        let help = "Probes of the leader after its connections closed, by verdict.";
         Sample::counter("master_raft_probes_total", help, value).label("verdict", verdict)
     });
-    let released = "Leaderships on which this master gave up its lease.";
-    let fast = "Elections that this master stood for without waiting for a timeout.";
+    let released = "Leader leases that this master released early.";
+    let fast = "Elections that this master started without waiting for a timeout.";
     let others = [
         Sample::counter("master_raft_leases_released_total", released, counts.leases_released),
         Sample::counter("master_raft_fast_elections_total", fast, counts.fast_elections),

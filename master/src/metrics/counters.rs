@@ -1,5 +1,4 @@
-//! What the edge counts as it happens: answers by class, refusals by reason, accepted
-//! operations. Next: `../metrics.rs`.
+//! Counters that the API increments: responses by class, errors by reason, and accepted operations.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,10 +8,9 @@ use resources::operation::Operation;
 use super::Sample;
 use super::inputs::{OPERATIONS, kind};
 
-/// Classes of HTTP answers.
+/// HTTP status classes.
 const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
-/// Why calls are refused, by the status of the answer. The last one is every other status from
-/// 400 on.
+/// Error reasons by HTTP status. The last entry covers all other statuses from 400 up.
 const REFUSALS: [(&str, u16); 11] = [
     ("bad_request", 400),
     ("unauthenticated", 401),
@@ -27,7 +25,7 @@ const REFUSALS: [(&str, u16); 11] = [
     ("other", 0),
 ];
 
-/// Counts since the start of the process.
+/// Counters since the process started.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     responses: [AtomicU64; CLASSES.len()],
@@ -36,7 +34,7 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Takes note of an answer.
+    /// Counts a response.
     pub(crate) fn count(&self, status: StatusCode) {
         let class = usize::from(status.as_u16() / 100).saturating_sub(1);
         if let Some(counter) = self.responses.get(class) {
@@ -49,7 +47,7 @@ impl Counters {
         }
     }
 
-    /// Takes note of an operation that was answered with 202; a repeat under a key counts again.
+    /// Counts an operation that was answered with 202. An idempotent retry counts again.
     pub(crate) fn accepted(&self, operation: &Operation) {
         let kind = kind(operation);
         if let Some(at) = OPERATIONS.iter().position(|known| Some(*known) == kind) {
@@ -57,16 +55,26 @@ impl Counters {
         }
     }
 
-    /// The numbers of this moment.
+    /// Returns the current values.
     pub(super) fn samples(&self) -> Vec<Sample> {
         let count = |family, help, (name, label), counter: &AtomicU64| {
             Sample::counter(family, help, counter.load(Ordering::Relaxed)).label(name, label)
         };
         let responses = CLASSES.into_iter().zip(&self.responses).map(|(class, counter)| {
-            count("master_http_responses_total", "Answers of the API.", ("class", class), counter)
+            count(
+                "master_http_responses_total",
+                "HTTP responses by class.",
+                ("class", class),
+                counter,
+            )
         });
         let refusals = REFUSALS.into_iter().zip(&self.refusals).map(|((reason, _), counter)| {
-            count("master_http_refusals_total", "Refusals by reason.", ("reason", reason), counter)
+            count(
+                "master_http_refusals_total",
+                "HTTP errors by reason.",
+                ("reason", reason),
+                counter,
+            )
         });
         let accepted = OPERATIONS.into_iter().zip(&self.accepted).map(|(kind, counter)| {
             let help = "Operations answered with 202.";

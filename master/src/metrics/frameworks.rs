@@ -1,5 +1,5 @@
-//! Frameworks, their offers, tasks and calls. What has a framework's name is for Mesos'
-//! dashboards alone. Next: `quota.rs`.
+//! Metrics of frameworks, offers, tasks and scheduler calls. Per-framework metrics appear only
+//! under Mesos names.
 
 use std::fmt::Write as _;
 
@@ -10,7 +10,7 @@ use super::totals::FrameworkFacts;
 use super::{Sample, count, flag, number};
 use crate::leader::OfferCounts;
 
-/// States that tasks are in, with their names in metrics.
+/// Non-terminal task states, with their names in metrics.
 const GAUGES: [(TaskState, &str); 5] = [
     (TaskState::Staging, "staging"),
     (TaskState::Starting, "starting"),
@@ -19,7 +19,7 @@ const GAUGES: [(TaskState, &str); 5] = [
     (TaskState::Unreachable, "unreachable"),
 ];
 
-/// States that tasks end in.
+/// Terminal task states, with their names in metrics.
 const ENDS: [(TaskState, &str); 8] = [
     (TaskState::Finished, "finished"),
     (TaskState::Failed, "failed"),
@@ -31,7 +31,7 @@ const ENDS: [(TaskState, &str); 8] = [
     (TaskState::GoneByOperator, "gone_by_operator"),
 ];
 
-/// Calls of schedulers, and Mesos' names of the messages that they stand for.
+/// Scheduler calls, with the names of the corresponding Mesos message counters.
 const CALLS: [(&str, &str); 11] = [
     ("TEARDOWN", "master/messages_unregister_framework"),
     ("DECLINE", "master/messages_decline_offers"),
@@ -78,11 +78,11 @@ fn connections(facts: &Facts) -> Vec<Sample> {
 fn offers(facts: &Facts) -> Vec<Sample> {
     let out = number(facts.state.offers);
     let mut samples = vec![
-        Sample::gauge("master_offers_outstanding", "Offers that are out.", out)
+        Sample::gauge("master_offers_outstanding", "Outstanding offers.", out)
             .mesos("master/outstanding_offers"),
     ];
     samples.extend(of_offers(facts.counts.offers).map(|(what, value)| {
-        let help = "What became of offers.";
+        let help = "Offers sent, accepted, declined and rescinded.";
         Sample::counter("master_offers_total", help, value).label("event", what)
     }));
     samples
@@ -106,7 +106,7 @@ fn tasks(facts: &Facts) -> Vec<Sample> {
     });
     let ended = ENDS.into_iter().map(|(state, name)| {
         let value = facts.counts.tasks.get(&state).copied().unwrap_or_default();
-        let help = "Tasks that ended under this process as the leader, by how.";
+        let help = "Tasks that terminated while this process was leader, by state.";
         Sample::counter("master_tasks_ended_total", help, value)
             .label("state", name)
             .mesos(format!("master/tasks_{name}"))
@@ -120,21 +120,21 @@ fn calls(facts: &Facts) -> Vec<Sample> {
     let mut samples: Vec<Sample> = CALLS
         .into_iter()
         .map(|(call, mesos)| {
-            Sample::counter("master_scheduler_calls_total", "Calls of schedulers.", of(call))
+            Sample::counter("master_scheduler_calls_total", "Scheduler calls.", of(call))
                 .label("call", call)
                 .mesos(mesos)
         })
         .collect();
     for call in ["ACCEPT", "SHUTDOWN", "UPDATE_FRAMEWORK"] {
         samples.push(
-            Sample::counter("master_scheduler_calls_total", "Calls of schedulers.", of(call))
+            Sample::counter("master_scheduler_calls_total", "Scheduler calls.", of(call))
                 .label("call", call),
         );
     }
     samples.push(
         Sample::counter(
             "master_framework_subscriptions_total",
-            "Subscriptions under this process as the leader.",
+            "Framework subscriptions while this process was leader.",
             counts.frameworks_subscribed,
         )
         .mesos("master/messages_register_framework"),
@@ -142,7 +142,7 @@ fn calls(facts: &Facts) -> Vec<Sample> {
     samples.push(
         Sample::counter(
             "master_task_status_updates_total",
-            "Statuses of tasks that agents sent.",
+            "Task status updates received from agents.",
             counts.status_updates,
         )
         .mesos("master/messages_status_update"),
@@ -150,7 +150,7 @@ fn calls(facts: &Facts) -> Vec<Sample> {
     samples
 }
 
-/// What stands under the name of one framework.
+/// Appends the metrics of one framework.
 fn of_one(framework: &FrameworkFacts, offers: OfferCounts, samples: &mut Vec<Sample>) {
     let prefix = format!("master/frameworks/{}/{}", escaped(&framework.name), framework.id);
     let mut put = |name: &str, value: f64| {
@@ -169,8 +169,8 @@ fn of_one(framework: &FrameworkFacts, offers: OfferCounts, samples: &mut Vec<Sam
     }
 }
 
-/// A name with everything but letters, digits and `-_.~` as percent signs and digits: it must
-/// not look like a part of the path.
+/// Percent-encodes everything except letters, digits and `-_.~`, so that a name cannot add segments
+/// to the metric path.
 fn escaped(name: &str) -> String {
     let mut text = String::with_capacity(name.len());
     for byte in name.bytes() {

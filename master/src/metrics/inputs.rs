@@ -1,6 +1,5 @@
-//! What the metrics are read off: this process, where it stands in the log, what it did as a
-//! leader, and sums over the replicated state. Must not know the names under which it is
-//! published. Next: `sums.rs`.
+//! The values that metrics are computed from: process, Raft status, leader counters and state
+//! totals.
 
 use std::time::Duration;
 
@@ -11,28 +10,28 @@ use resources::types::id::LogIndex;
 use super::StateFacts;
 use crate::leader::Counts;
 
-/// Resources whose totals are metrics.
+/// The resource names that have metrics.
 pub(super) const TOTALS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
-/// Operations by Mesos' name in metrics.
+/// The operation names that Mesos uses in metrics.
 pub(super) const OPERATIONS: [&str; 6] =
     ["reserve", "unreserve", "create", "destroy", "grow_volume", "shrink_volume"];
 
-/// What the metrics are read off.
+/// All inputs of the metrics.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Facts {
     pub(crate) uptime: Duration,
     pub(crate) is_leader: bool,
-    /// Agents with a session, and those of them which are to be used.
+    /// Number of agents with a session. `agents_active` counts those that are not deactivated.
     pub(crate) agents_connected: usize,
     pub(crate) agents_active: usize,
     pub(crate) raft: RaftFacts,
-    /// What this process did as a leader.
+    /// Counters of this process's activity as leader.
     pub(crate) counts: Counts,
-    /// Nothing while this master does not lead: the leader publishes it.
+    /// State totals. Empty on a follower, apart from the alarm count.
     pub(crate) state: StateFacts,
 }
 
-/// Where this master stands in the log.
+/// The Raft status of this master.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RaftFacts {
     pub(crate) term: u64,
@@ -44,13 +43,13 @@ pub(crate) struct RaftFacts {
     pub(crate) masters: usize,
     pub(crate) commit_p50: Option<Duration>,
     pub(crate) commit_p99: Option<Duration>,
-    /// Since a quorum last took this master for the leader; none unless it leads.
+    /// Time since a quorum last acknowledged this leader; `None` on a follower.
     pub(crate) last_quorum_ack: Option<Duration>,
     pub(crate) timing: Option<Timing>,
     pub(crate) failover: FailoverCounts,
     pub(crate) is_quarantined: bool,
     pub(crate) is_disk_full: bool,
-    /// How long the disk has owed an answer, when it is late.
+    /// Duration of the current disk stall, if any.
     pub(crate) disk_stalled: Option<Duration>,
     pub(crate) compared: Compared,
     pub(crate) follower_losses: u64,
@@ -81,7 +80,7 @@ impl RaftFacts {
     }
 }
 
-/// Mesos' name of an operation in metrics; none for a launch, which is counted in tasks.
+/// Returns an operation's name in metrics, or `None` for a launch, which is counted as tasks.
 pub(super) fn kind(operation: &Operation) -> Option<&'static str> {
     match operation {
         Operation::Reserve { .. } => Some(OPERATIONS[0]),

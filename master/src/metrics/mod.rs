@@ -1,8 +1,11 @@
-//! Every metric of a master: its name for Mesos' dashboards, its name for Prometheus, its help
-//! text, and how it is read off the facts. Names stand in the files of the groups and nowhere
-//! else. Must not know HTTP. Reading order: `metrics/facts.rs`, `metrics/sums.rs`,
-//! `metrics/counters.rs`, this file, then the groups: `process.rs`, `agents.rs`, `amounts.rs`,
-//! `roles.rs`, `frameworks.rs`, `quota.rs`, `operations.rs`, `consensus.rs`. Next: `http/read.rs`.
+//! Defines the master's metrics: their Mesos names, Prometheus names, help texts and values. Each
+//! name appears only in the file of its group, and nothing here depends on HTTP.
+//!
+//! - `inputs.rs`, `totals.rs`: the values that metrics are computed from
+//! - `counters.rs`: counters that the API increments
+//! - `process.rs`, `consensus.rs`: process and Raft metrics
+//! - `agents.rs`, `frameworks.rs`, `operations.rs`: metrics of agents, frameworks and operations
+//! - `amounts.rs`, `roles.rs`, `quota.rs`: resources for the cluster, per role and per quota
 
 mod agents;
 mod amounts;
@@ -27,17 +30,16 @@ pub(crate) use totals::StateFacts;
 /// One value with its names.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Sample {
-    /// Its name in `/metrics/snapshot`, where Mesos has such a metric.
+    /// The name in `/metrics/snapshot`, if Mesos has this metric.
     pub(crate) mesos: Option<Cow<'static, str>>,
-    /// Its place in Prometheus' form; none for what has a name of its own per framework: that
-    /// would be a new series for each.
+    /// The Prometheus series. `None` for per-framework metrics, whose cardinality is unbounded.
     series: Option<Series>,
     pub(crate) value: f64,
-    /// Whether `mesos` holds the name of a role or of a framework.
+    /// Whether `mesos` contains the name of a role or framework.
     pub(crate) names_a_tenant: bool,
 }
 
-/// A series of Prometheus.
+/// A Prometheus series.
 #[derive(Debug, Clone, PartialEq)]
 struct Series {
     family: &'static str,
@@ -46,7 +48,7 @@ struct Series {
     labels: Vec<(&'static str, Cow<'static, str>)>,
 }
 
-/// What Prometheus may do with a value.
+/// The Prometheus metric type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Gauge,
@@ -61,16 +63,16 @@ impl Sample {
     fn counter(family: &'static str, help: &'static str, value: u64) -> Self {
         Self::rising(family, help, count(value))
     }
-    /// A counter of something that comes in fractions.
+    /// Creates a counter with a fractional value.
     fn rising(family: &'static str, help: &'static str, value: f64) -> Self {
         let series = Series { family, help, kind: Kind::Counter, labels: Vec::new() };
         Self { mesos: None, series: Some(series), value, names_a_tenant: false }
     }
-    /// For Mesos' dashboards alone.
+    /// Creates a sample that appears only in `/metrics/snapshot`.
     fn only_mesos(name: impl Into<Cow<'static, str>>, value: f64) -> Self {
         Self { mesos: Some(name.into()), series: None, value, names_a_tenant: false }
     }
-    /// The same under the name of a role or of a framework.
+    /// Like `only_mesos`, for a name that contains a role or framework.
     fn of_tenant(name: String, value: f64) -> Self {
         Self { names_a_tenant: true, ..Self::only_mesos(name, value) }
     }
@@ -85,7 +87,7 @@ impl Sample {
     }
 }
 
-/// All metrics of this moment.
+/// Returns the current value of every metric.
 pub(crate) fn samples(facts: &Facts, counters: &Counters) -> Vec<Sample> {
     let mut samples = process::samples(facts);
     samples.extend(agents::samples(facts));
@@ -99,7 +101,7 @@ pub(crate) fn samples(facts: &Facts, counters: &Counters) -> Vec<Sample> {
     samples
 }
 
-/// The text form of Prometheus (exposition format 0.0.4).
+/// Renders samples in the Prometheus text format, version 0.0.4.
 pub(crate) fn prometheus(samples: &[Sample]) -> String {
     let mut families: BTreeMap<&str, Vec<(&Series, f64)>> = BTreeMap::new();
     for sample in samples {
@@ -123,7 +125,7 @@ pub(crate) fn prometheus(samples: &[Sample]) -> String {
     text
 }
 
-/// The labels of a series in their braces; nothing where there are none.
+/// Formats a series' labels in braces, or returns an empty string if it has none.
 fn labels(series: &Series) -> String {
     let label = |(name, value): &(&str, Cow<'_, str>)| {
         let value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
@@ -133,13 +135,13 @@ fn labels(series: &Series) -> String {
     if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) }
 }
 
-/// A count as a double, which is what every reader of these takes.
+/// Converts a count to `f64`, the type of all metric values.
 #[expect(clippy::cast_precision_loss, reason = "no count comes near 2^53")]
 pub(crate) const fn number(count: usize) -> f64 {
     count as f64
 }
 
-/// A counter, an index or a term as a double.
+/// Converts a counter, index or term to `f64`.
 #[expect(clippy::cast_precision_loss, reason = "none comes near 2^53")]
 const fn count(value: u64) -> f64 {
     value as f64

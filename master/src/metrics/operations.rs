@@ -1,4 +1,4 @@
-//! Operations on resources: on their way, and how they ended. Next: `consensus.rs`.
+//! Metrics of pending and completed operations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use super::inputs::{Facts, OPERATIONS};
 use super::{Sample, StateFacts, count, number};
 use crate::leader::OperationCounts;
 
-/// States in which no operation of this version ever is; Mesos' dashboards want the names.
+/// Operation states that never occur here but that Mesos dashboards expect.
 const NEVER: [&str; 2] = ["recovering", "dropped"];
-/// Operations of Mesos that need a resource provider: there are none.
+/// Mesos operations that need a resource provider, which is not supported.
 const WITHOUT: [&str; 2] = ["create_disk", "destroy_disk"];
 
 pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
@@ -25,17 +25,17 @@ pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
             Sample::gauge("master_operations_pending", help, number(line.pending))
                 .label("operation", kind),
         );
-        let help = "Operations that wait for an agent which is not there.";
+        let help = "Pending operations on unreachable or unregistered agents.";
         samples.push(
             Sample::gauge("master_operations_unreachable", help, number(line.unreachable))
                 .label("operation", kind),
         );
-        let help = "Operations that ended well under this process as the leader.";
+        let help = "Operations that finished while this process was leader.";
         samples.push(
             Sample::counter("master_operations_finished_total", help, line.ended.finished)
                 .label("operation", kind),
         );
-        let help = "Operations that their agents failed to do.";
+        let help = "Operations that failed on their agent.";
         samples.push(
             Sample::counter("master_operations_failed_total", help, line.ended.failed)
                 .label("operation", kind),
@@ -45,7 +45,7 @@ pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
             Sample::counter("master_operations_gone_total", help, line.ended.gone)
                 .label("operation", kind),
         );
-        let help = "Operations that the state refused.";
+        let help = "Operations rejected by validation against the state.";
         samples.push(
             Sample::counter("master_operations_refused_total", help, line.ended.refused)
                 .label("operation", kind),
@@ -62,13 +62,13 @@ pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
     let StateFacts { finished, failed, gone, .. } = facts.state;
     let on_record = [("finished", finished), ("failed", failed), ("gone_by_operator", gone)];
     samples.extend(on_record.map(|(state, count)| {
-        let help = "Ended operations that are still on record.";
+        let help = "Completed operations that are still retained.";
         Sample::gauge("master_operations_on_record", help, number(count)).label("state", state)
     }));
     samples
 }
 
-/// The moment and not the age: whoever reads it has a clock.
+/// Exports a timestamp instead of an age, so that the reader computes the age with its own clock.
 fn oldest(submitted_at: Timestamp) -> Sample {
     let family = "master_operations_oldest_pending_timestamp_seconds";
     let help = "When the oldest unconfirmed operation was accepted, in Unix time.";
@@ -76,7 +76,7 @@ fn oldest(submitted_at: Timestamp) -> Sample {
     Sample::gauge(family, help, since.as_secs_f64())
 }
 
-/// The operations of one kind, or all.
+/// The counts for one operation type, or for all.
 #[derive(Debug, Default)]
 struct Line {
     pending: usize,
@@ -104,7 +104,7 @@ impl Line {
         self.ended.refused += other.ended.refused;
     }
 
-    /// Under Mesos' names, where what is refused is an error.
+    /// Appends the samples under their Mesos names. Mesos calls a rejected operation an error.
     fn samples(&self, prefix: &str, samples: &mut Vec<Sample>) {
         let OperationCounts { finished, failed, gone, refused } = self.ended;
         let (pending, unreachable) = (number(self.pending), number(self.unreachable));

@@ -1,4 +1,4 @@
-//! This process and the machine it runs on. Next: `agents.rs`.
+//! Metrics of this process and its host.
 
 use std::fs;
 
@@ -7,17 +7,17 @@ use edge::system::{self, kibibytes};
 use super::inputs::Facts;
 use super::{Sample, count, flag, number};
 
-/// Ticks of `/proc/PID/stat`, the same on every Linux that this runs on.
+/// Clock ticks per second in `/proc/PID/stat`, the same on all supported Linux platforms.
 const TICKS_A_SECOND: f64 = 100.0;
 
 pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
     let uptime = facts.uptime.as_secs_f64();
     let mut samples = vec![
-        Sample::gauge("master_uptime_seconds", "Time since the start.", uptime)
+        Sample::gauge("master_uptime_seconds", "Time since the process started.", uptime)
             .mesos("master/uptime_secs"),
         Sample::gauge("master_elected", "Whether this master leads.", flag(facts.is_leader))
             .mesos("master/elected"),
-        Sample::gauge("master_alarms", "Alarms on record.", number(facts.state.alarms)),
+        Sample::gauge("master_alarms", "Number of stored alarms.", number(facts.state.alarms)),
     ];
     samples
         .extend(system::gauges().into_iter().map(|(name, value)| Sample::only_mesos(name, value)));
@@ -25,7 +25,7 @@ pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
     samples
 }
 
-/// What the kernel says of this process, under the names that every dashboard knows.
+/// Returns the standard Prometheus `process_*` metrics.
 fn own() -> Vec<Sample> {
     let mut samples = Vec::new();
     let status = read("status");
@@ -35,35 +35,36 @@ fn own() -> Vec<Sample> {
         samples.push(Sample::gauge("process_resident_memory_bytes", help, bytes));
     }
     if let Some(ticks) = ticks(&read("stat")) {
-        let help = "Processor time of this process.";
+        let help = "CPU time of this process.";
         let seconds = count(ticks) / TICKS_A_SECOND;
         samples.push(Sample::rising("process_cpu_seconds_total", help, seconds));
     }
-    // Linux tells the number as the size of the folder from 6.2 on, and 0 before.
+    // Since Linux 6.2, the directory's size is the number of open files. Before that it is 0.
     let open = fs::metadata("/proc/self/fd").map_or(0, |folder| folder.len());
     if open > 0 {
         samples.push(Sample::gauge("process_open_fds", "Open files.", count(open)));
     }
     let limits = read("limits");
     if let Some(most) = open_files_max(&limits) {
-        samples.push(Sample::gauge("process_max_fds", "Most open files.", count(most)));
+        samples.push(Sample::gauge("process_max_fds", "Limit on open files.", count(most)));
     }
     samples
 }
 
-/// A file of `/proc/self`. The name of the process in it need not be UTF-8.
+/// Reads a file in `/proc/self`. The process name in it need not be UTF-8.
 fn read(file: &str) -> String {
     String::from_utf8_lossy(&fs::read(format!("/proc/self/{file}")).unwrap_or_default()).into()
 }
 
-/// User and system time in `/proc/PID/stat`. The name before them may hold anything.
+/// Parses user plus system time from `/proc/PID/stat`. The preceding process name may contain any
+/// character.
 fn ticks(text: &str) -> Option<u64> {
     let (_, fields) = text.rsplit_once(')')?;
     let mut fields = fields.split_whitespace().skip(11).map(str::parse::<u64>);
     Some(fields.next()?.ok()? + fields.next()?.ok()?)
 }
 
-/// The soft limit in `/proc/PID/limits`.
+/// Parses the soft limit on open files from `/proc/PID/limits`.
 fn open_files_max(text: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     line.split_whitespace().next()?.parse().ok()

@@ -1,5 +1,5 @@
-//! Quota by role and kind, under Mesos' names alone: a role would be a new series for each.
-//! Next: `operations.rs`.
+//! Quota metrics per role and resource. They appear only under Mesos names, to bound Prometheus
+//! cardinality.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,4 @@
-//! What each role holds, by the kind of resource and of disk: reserved, used, offered.
-//! Next: `frameworks.rs`.
+//! Metrics of each role's reserved, used and offered resources, by resource name and disk type.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +9,11 @@ use resources::types::role::Role;
 use super::Sample;
 use super::inputs::{Facts, TOTALS};
 
-/// Most roles with series of their own: frameworks may call their roles anything. What is held
-/// for others stands in series without a role.
+/// Maximum number of roles with their own series, since frameworks choose role names freely.
+/// Further roles are summed in series without a `role` label.
 const ROLES_MAX: usize = 1_000;
 
-/// How a role holds something.
+/// The way in which a role holds a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Hold {
     Reserved,
@@ -22,21 +21,21 @@ pub(super) enum Hold {
     Offered,
 }
 
-/// What is told apart of one role.
+/// The labels that distinguish one role's series.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Kind {
     hold: Hold,
     resource: &'static str,
-    /// What a disk is made of; empty for anything else.
+    /// The disk source type; empty for other resources.
     disk: &'static str,
 }
 
-/// Amounts by role; none stands for the roles beyond [`ROLES_MAX`].
+/// Amounts by role. The key `None` sums the roles beyond [`ROLES_MAX`].
 #[derive(Debug, Clone, Default)]
 pub(super) struct Holdings(BTreeMap<Option<Role>, BTreeMap<Kind, Scalar>>);
 
 impl Holdings {
-    /// A role holds this, too.
+    /// Adds a resource to a role's totals.
     pub(super) fn add(&mut self, role: &Role, hold: Hold, resource: &Resource) {
         let name = TOTALS.into_iter().find(|name| *name == resource.name);
         let (Some(name), Value::Scalar(amount)) = (name, &resource.value) else { return };

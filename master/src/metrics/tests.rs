@@ -1,4 +1,4 @@
-//! Names, and the form for Prometheus.
+//! Tests metric names and the Prometheus format.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,7 +33,7 @@ fn each_family_has_one_help_and_type() {
     }
     for line in text.lines().filter(|line| line.starts_with("# TYPE")) {
         assert_eq!(text.matches(line).count(), 1, "{line}");
-        // Whoever reads a name takes the rate of it, or does not.
+        // By Prometheus convention, counters and only counters end in `_total`.
         assert_eq!(line.contains("_total "), line.ends_with(" counter"), "{line}");
     }
 }

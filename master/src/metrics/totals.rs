@@ -1,5 +1,4 @@
-//! Sums over the replicated state, made in one walk. Must not know the names under which they
-//! are published. Next: `counters.rs`.
+//! Computes the totals for metrics in one pass over the replicated state.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +19,7 @@ use crate::state::agents::Agent;
 use crate::state::frameworks::Framework;
 use crate::state::operations::{OperationRecord, OperationState};
 
-/// Sums over the replicated state.
+/// Totals over the replicated state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StateFacts {
     pub(super) agents: usize,
@@ -28,52 +27,52 @@ pub(crate) struct StateFacts {
     pub(super) alarms: usize,
     pub(super) totals: Amounts,
     pub(super) used: Amounts,
-    /// Offers that are out, and what is in them.
+    /// Number of outstanding offers. `offered` sums their resources.
     pub(super) offers: usize,
     pub(super) offered: Amounts,
     pub(super) reserved: Amounts,
     pub(super) holdings: Holdings,
     pub(super) volumes: usize,
     pub(super) volumes_disk: Scalar,
-    /// Operations on their way, by Mesos' name in metrics.
+    /// Pending operations, by their name in metrics.
     pub(super) pending: BTreeMap<&'static str, usize>,
-    /// Wall time of the oldest of them.
+    /// Wall time at which the oldest pending operation was submitted.
     pub(super) oldest_pending: Option<Timestamp>,
-    /// Those which wait for agents that are not there.
+    /// Pending operations on unreachable or unregistered agents.
     pub(super) unreachable: BTreeMap<&'static str, usize>,
-    /// Ended operations that are still on record.
+    /// Completed operations that are still retained.
     pub(super) finished: usize,
     pub(super) failed: usize,
     pub(super) gone: usize,
     pub(super) frameworks: Vec<FrameworkFacts>,
-    /// Tasks on record, by state.
+    /// Number of tasks by state.
     pub(super) tasks: BTreeMap<TaskState, u64>,
     /// Roles with quota.
     pub(super) quotas: Vec<QuotaFacts>,
 }
 
-/// Amounts by name, revocable ones apart.
+/// Amounts by resource name, with revocable ones separate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Amounts {
     plain: [Scalar; TOTALS.len()],
     revocable: [Scalar; TOTALS.len()],
 }
 
-/// Whether an amount can be taken back.
+/// Whether an amount is revocable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Claim {
     Plain,
     Revocable,
 }
 
-/// One role with quota.
+/// The quota and consumption of one role.
 #[derive(Debug, Clone)]
 pub(super) struct QuotaFacts {
     pub(super) role: Role,
     pub(super) quota: Quota,
-    /// Without what is offered.
+    /// Consumption, excluding offers.
     pub(super) consumed: Quantities,
-    /// What is offered of what quota counts.
+    /// Offered resources that count against quota.
     pub(super) offered: Quantities,
 }
 
@@ -101,7 +100,7 @@ fn is_plain(resource: &Resource) -> bool {
     !resource.is_reserved() && !resource.revocable && resource.value.as_scalar().is_some()
 }
 
-/// One framework.
+/// The metric inputs of one framework.
 #[derive(Debug, Clone)]
 pub(super) struct FrameworkFacts {
     pub(super) id: FrameworkId,
@@ -113,12 +112,12 @@ pub(super) struct FrameworkFacts {
 }
 
 impl StateFacts {
-    /// What every master publishes.
+    /// Computes the totals that every master publishes.
     pub(crate) fn of_follower(state: &State) -> Self {
         Self { alarms: state.alarms().count(), ..Self::default() }
     }
 
-    /// Sums up a state and what is offered of it.
+    /// Computes the totals of a state and its outstanding offers.
     pub(crate) fn of_leader<'a>(
         state: &State,
         offered: impl Iterator<Item = (&'a Role, &'a Resources)>,
@@ -185,7 +184,7 @@ impl StateFacts {
 }
 
 impl Amounts {
-    /// A shared volume counts once, however many use it.
+    /// Adds a set of resources. A shared volume counts once, regardless of its users.
     fn add_all(&mut self, resources: &Resources) {
         resources.iter().for_each(|resource| self.add(resource));
     }
@@ -198,7 +197,7 @@ impl Amounts {
         }
     }
 
-    /// Each name with its amount.
+    /// Iterates over the resource names and their amounts.
     pub(super) fn iter(&self, claim: Claim) -> impl Iterator<Item = (&'static str, Scalar)> {
         let sums = match claim {
             Claim::Plain => self.plain,

@@ -1,5 +1,4 @@
-//! Backups of a cluster where no master runs: what one holds, and the work directories that are
-//! made of it. Must not know how one is fetched. Next: `lib.rs`.
+//! Reads and verifies a backup file, summarizes it, and restores work directories from it.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,86 +14,86 @@ use thiserror::Error;
 use crate::machine::Replica;
 use crate::state::State;
 
-/// Why a file is no backup, or makes no work directory.
+/// The reason why a backup cannot be read or restored.
 #[derive(Debug, Error)]
 pub enum BackupError {
-    /// The file is not there, or cannot be read.
+    /// The file is missing or unreadable.
     #[error("{}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The file is no whole backup.
+    /// The file is corrupt or incomplete.
     #[error("{}", path.display())]
     Bad {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The defect in the archive.
         #[source]
         source: BadArchive,
     },
-    /// The directory cannot be made.
+    /// The work directory cannot be created.
     #[error(transparent)]
     Directory(#[from] StartError),
 }
 
-/// A backup that was read and checked whole.
+/// A fully read and verified backup.
 #[derive(Debug)]
 pub struct Backup {
     archive: Archive,
     replica: Replica,
 }
 
-/// What a backup holds.
+/// A summary of a backup's contents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Summary {
     /// The cluster's id, if it had one.
     pub cluster_id: Option<ClusterId>,
-    /// How often the cluster was restored before.
+    /// The cluster's incarnation, which increases with each restore.
     pub incarnation: Incarnation,
-    /// The last entry in it, and its term.
+    /// Index of the last entry.
     pub index: LogIndex,
-    /// See `index`.
+    /// Term of the last entry.
     pub term: Term,
-    /// Wall time of the last election before it.
+    /// Wall time of the last election before the backup.
     pub elected_at: Option<Timestamp>,
-    /// Bytes of the state.
+    /// Size of the state in bytes.
     pub bytes: u64,
-    /// Masters by number, with their peer addresses.
+    /// Peer addresses by master id.
     pub masters: BTreeMap<u64, String>,
-    /// Agents.
+    /// The known agents.
     pub agents: Vec<AgentSummary>,
-    /// Frameworks that were not removed.
+    /// Number of frameworks, excluding removed ones.
     pub frameworks: usize,
-    /// Their tasks.
+    /// Number of tasks of those frameworks.
     pub tasks: usize,
-    /// Operations that no agent had confirmed.
+    /// Number of unconfirmed operations.
     pub pending: usize,
 }
 
-/// What a backup knows of an agent.
+/// A summary of one agent in a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct AgentSummary {
-    /// Its id.
+    /// The agent's id.
     pub id: AgentId,
-    /// Where it served HTTP.
+    /// The agent's HTTP address.
     pub address: String,
-    /// The last order that it was given.
+    /// Sequence number of the agent's last order.
     pub last_seq: Seq,
-    /// Reserved resources, volumes among them.
+    /// Number of reserved resources, including volumes.
     pub reserved: usize,
-    /// Persistent volumes.
+    /// Number of persistent volumes.
     pub volumes: usize,
 }
 
 impl Backup {
-    /// Reads a file and checks all of it, down to the last row.
+    /// Reads a backup and verifies all of it, including every row of the state.
     ///
     /// # Errors
-    /// [`BackupError`], in one line.
+    /// Fails if the file is unreadable or corrupt.
     pub fn read(path: &Path) -> Result<Self, BackupError> {
         let bad = |source| BackupError::Bad { path: path.to_owned(), source };
         let file = File::open(path)
@@ -104,7 +103,7 @@ impl Backup {
         Ok(Self { archive, replica })
     }
 
-    /// What it holds.
+    /// Summarizes the backup's contents.
     #[must_use]
     pub fn summary(&self) -> Summary {
         let state = self.replica.state();
@@ -124,11 +123,11 @@ impl Backup {
         }
     }
 
-    /// Makes a work directory for one master of the cluster that it becomes again. Made from one
-    /// file with the same members, those of all masters hold the same.
+    /// Creates the work directory for one master of the restored cluster. Directories restored from
+    /// the same file with the same members hold identical state.
     ///
     /// # Errors
-    /// [`BackupError`], in one line.
+    /// Fails if the directory cannot be created.
     pub async fn restore(
         self,
         id: MasterId,

@@ -1,6 +1,4 @@
-//! A work directory as JSON, for people who look for a mistake: the entries of the log, and the
-//! state that follows from them. Where nobody runs. Must not know where the lines go.
-//! Next: `lib.rs`.
+//! Dumps the log, the state and the audit log of a stopped master as JSON, for debugging.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,20 +13,20 @@ use crate::machine::Replica;
 use crate::state::codec;
 use crate::state::command::Command;
 
-/// A part of a dump, and why the rest is missing.
+/// The readable part of a dump, and the reason if it is incomplete.
 #[derive(Debug)]
 pub struct Dump {
-    /// One value a line.
+    /// One JSON value per line.
     pub lines: Vec<Value>,
-    /// What keeps the rest from being shown; none when all of it is there.
+    /// The damage that cut the dump short, if any.
     pub damage: Option<String>,
 }
 
-/// Entries `from` to `to` of the log, after a line on whose it is and how far it reaches. When
-/// it is damaged: everything before the damage.
+/// Dumps a header line and the log entries `from` to `to`. A damaged log is dumped up to the
+/// damage.
 ///
 /// # Errors
-/// When nothing of it can be read, in one line.
+/// Fails if nothing can be read.
 pub async fn log(work_dir: &Path, from: LogIndex, to: LogIndex) -> Result<Dump, raft::StartError> {
     let offline = match Offline::<Replica>::open(work_dir).await {
         Ok(offline) => offline,
@@ -54,7 +52,7 @@ pub async fn log(work_dir: &Path, from: LogIndex, to: LogIndex) -> Result<Dump, 
     Ok(Dump { lines, damage: None })
 }
 
-/// What can still be read of a log that is damaged.
+/// Dumps the readable part of a damaged log.
 fn salvaged(
     work_dir: &Path,
     from: LogIndex,
@@ -73,11 +71,11 @@ fn salvaged(
     Ok(Dump { lines, damage: Some(damage) })
 }
 
-/// The state after entry `at`, or after the last one that the master knew to be committed: a line
-/// on where that is, then the rows of a snapshot.
+/// Dumps the state after entry `at`, which defaults to the last committed entry: a header line,
+/// then the rows of a snapshot.
 ///
 /// # Errors
-/// When the directory cannot be read, in one line.
+/// Fails if the directory cannot be read.
 pub async fn state(work_dir: &Path, at: Option<LogIndex>) -> Result<Dump, raft::StartError> {
     let offline = Offline::<Replica>::open(work_dir).await?;
     let to = at.or(offline.facts().committed).unwrap_or_default();
@@ -95,10 +93,10 @@ pub async fn state(work_dir: &Path, at: Option<LogIndex>) -> Result<Dump, raft::
     }
 }
 
-/// The parts of the trail of requests in which nothing is missing or was changed.
+/// Verifies the audit log and returns its intact ranges.
 ///
 /// # Errors
-/// When it cannot be read, or a master has it open.
+/// Fails if it cannot be read or a master has it open.
 pub fn trail(work_dir: &Path) -> io::Result<Vec<Value>> {
     Ok(raft::verify_trail(work_dir)?.iter().map(stretch).collect())
 }
@@ -136,7 +134,7 @@ fn members(of: &[(MasterId, Role, String)]) -> Value {
         .collect()
 }
 
-/// A value of the log or the state as JSON.
+/// Serializes a value from the log or the state as JSON.
 pub(crate) fn json(value: &impl Serialize) -> Value {
     serde_json::to_value(value).unwrap_or_else(|error| json!({"unprintable": error.to_string()}))
 }

@@ -1,4 +1,8 @@
-//! Offline.
+//! Tools that work on files while no master has them open. The CLI handles prompts and output.
+//!
+//! - `backup.rs`: inspects a backup and restores work directories from it
+//! - `recovery.rs`: turns one surviving master into a new cluster
+//! - `dump.rs`: prints the log, the state and the audit log as JSON
 
 pub mod backup;
 pub mod dump;

@@ -1,7 +1,6 @@
-//! The way back of a cluster that lost the majority of its masters for good: the work directory
-//! of one survivor becomes the whole cluster. What that keeps and what it may lose is said before
-//! anything is written, and stands in the directory afterwards. Must not know how an operator is
-//! asked. Next: `dump.rs`.
+//! Recovers a cluster that permanently lost its quorum, by turning one survivor's work directory
+//! into a single-master cluster. A report of what is kept and what may be lost is built before
+//! anything is written, and is stored in the directory afterwards.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,19 +22,19 @@ use crate::state::command::Command;
 /// Name of the report in the work directory.
 const REPORT: &str = "recovery.json";
 
-/// Why a directory was not recovered.
+/// The reason why a recovery failed.
 #[derive(Debug, Error)]
 pub enum RecoveryError {
-    /// It is no directory of a master, is in use, or its disk fails.
+    /// The directory is not a master's, is in use, or cannot be accessed.
     #[error(transparent)]
     Directory(#[from] StartError),
-    /// An entry keeps the state from going on.
+    /// An entry cannot be applied.
     #[error("{0}; as a last resort --skip-entry {index} goes on without it", index = .0.index)]
     Entry(#[source] Unappliable),
-    /// There is nothing to skip there.
+    /// An entry to skip does not exist or has no commands.
     #[error("there are no commands at entry {index}: the log holds entries {first} to {last}")]
     NothingToSkip {
-        /// What was to be skipped.
+        /// The index given to `--skip-entry`.
         index: LogIndex,
         /// The first entry after the snapshot.
         first: LogIndex,
@@ -43,103 +42,105 @@ pub enum RecoveryError {
         last: LogIndex,
     },
     /// The report cannot be written.
-    #[error("the directory is recovered, but its report {} cannot be written", path.display())]
+    #[error("recovered the directory, but cannot write the report {}", path.display())]
     Report {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// A survivor's directory, read to its end and not changed yet.
+/// A survivor's work directory, fully replayed and not yet modified.
 pub struct Survivor {
     offline: Offline<Replica>,
     report: Report,
 }
 
-/// What a recovery keeps, and what it may lose.
+/// A report of the data that a recovery keeps and may lose.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// The survivor.
+    /// The survivor's id.
     pub id: MasterId,
-    /// Its peer address.
+    /// The survivor's peer address.
     pub peer: String,
     /// The cluster's id.
     pub cluster_id: Option<ClusterId>,
-    /// How the cluster counted its restores before; the first leader counts on.
+    /// The incarnation before the recovery. The first leader increases it.
     pub incarnation: Incarnation,
-    /// The last entry, and its term. All of the log is kept.
+    /// Index of the last entry. The whole log is kept.
     pub last: LogIndex,
-    /// See `last`.
+    /// Term of the last entry.
     pub term: Term,
     /// The last entry that the survivor knew to be committed.
     pub committed: LogIndex,
-    /// Entries after it: they are kept, though their callers may never have heard of success.
+    /// Number of entries after `committed`. They are kept, although their callers may never have
+    /// received a success response.
     pub unconfirmed: u64,
-    /// Members that are left behind, and refused when they come back.
+    /// The members that are removed. They are rejected if they reconnect.
     pub left_behind: Vec<Left>,
-    /// Commands that are left out.
+    /// The skipped entries.
     pub skipped: Vec<Skipped>,
-    /// Agents, and the last order that the survivor knows of for each.
+    /// The agents, each with its last order known to the survivor.
     pub agents: Vec<Known>,
-    /// What may be lost, in sentences.
+    /// Descriptions of the data that may be lost.
     pub may_be_lost: Vec<String>,
 }
 
-/// A member that is left behind.
+/// A member that the recovery removes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Left {
-    /// Its number.
+    /// The member's id.
     pub id: MasterId,
-    /// Its peer address.
+    /// The member's peer address.
     pub peer: String,
-    /// Whether it voted.
+    /// Whether the member was a voter.
     pub voter: bool,
 }
 
-/// An entry that is left out.
+/// A log entry that the recovery skips.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Skipped {
-    /// Its place.
+    /// The entry's index.
     pub index: LogIndex,
-    /// Its term.
+    /// The entry's term.
     pub term: Term,
-    /// Its commands, or why they cannot be read.
+    /// The entry's commands, or the reason why they cannot be decoded.
     pub commands: Value,
 }
 
-/// An agent as the survivor knows it.
+/// An agent in the survivor's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Known {
-    /// Its id.
+    /// The agent's id.
     pub id: AgentId,
-    /// The last order that it was given.
+    /// Sequence number of the agent's last order.
     pub last_seq: Seq,
 }
 
 impl Survivor {
-    /// Reads the directory and replays all of its log, without the entries of `skip`.
+    /// Opens the directory and replays its whole log, except the entries in `skip`.
     ///
     /// # Errors
-    /// [`RecoveryError`], in one line.
+    /// Fails if the directory cannot be read, an entry cannot be applied, or `skip` names an entry
+    /// without commands.
     pub async fn open(work_dir: &Path, skip: &BTreeSet<LogIndex>) -> Result<Self, RecoveryError> {
         let offline = Offline::<Replica>::open(work_dir).await?;
         match read(&offline, skip).await {
             Ok(report) => Ok(Self { offline, report }),
             Err(error) => {
-                // What matters is why it was not read.
+                // Report the read error rather than any error from closing.
                 drop(offline.close().await);
                 Err(error)
             }
         }
     }
 
-    /// As [`Self::open`], after giving up for good what stands behind damage in the journal.
+    /// Like [`Self::open`], but first truncates the journal at its damage, permanently.
     ///
     /// # Errors
-    /// [`RecoveryError`], in one line.
+    /// Fails like [`Self::open`], or if the journal cannot be truncated.
     pub async fn cut(work_dir: &Path, skip: &BTreeSet<LogIndex>) -> Result<Self, RecoveryError> {
         let damage = raft::cut_journal(work_dir)?;
         let mut survivor = Self::open(work_dir, skip).await?;
@@ -149,24 +150,24 @@ impl Survivor {
         Ok(survivor)
     }
 
-    /// What a recovery keeps, and what it may lose.
+    /// Returns the report of what would be kept and lost.
     #[must_use]
     pub fn report(&self) -> &Report {
         &self.report
     }
 
-    /// Leaves the directory as it is.
+    /// Closes the directory without recovering it.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Fails on an I/O error.
     pub async fn leave(self) -> Result<(), RecoveryError> {
         Ok(self.offline.close().await?)
     }
 
-    /// Makes the directory a cluster of one, and writes the report into it.
+    /// Turns the directory into a single-master cluster and writes the report into it.
     ///
     /// # Errors
-    /// [`RecoveryError`], in one line.
+    /// Fails if the directory or the report cannot be written.
     pub async fn recover(self, work_dir: &Path) -> Result<Report, RecoveryError> {
         let frozen = self.offline.read(|_, replica| replica.restored().freeze());
         self.offline.recover(&frozen).await?;
@@ -242,30 +243,30 @@ fn skipped_entry(entry: &LogEntry<Command>) -> Skipped {
     Skipped { index: entry.index, term: entry.term, commands }
 }
 
-/// What one log cannot know, in sentences.
+/// Describes the data that may be missing from this log.
 fn losses(facts: &Facts, unconfirmed: u64, left: &[Left], skipped: &[Skipped]) -> Vec<String> {
     let last = facts.last.unwrap_or_default().0;
     let mut losses = Vec::new();
     let voters = left.iter().filter(|left| left.voter).count();
     let is_voter =
         facts.members.iter().any(|(id, role, _)| *id == facts.id && *role == Role::Voter);
-    // With the others a majority that needed not wait for this one.
+    // The other voters could have formed a quorum without this master.
     if voters > 1 || (voters > 0 && !is_voter) {
         losses.push(format!(
-            "calls that the others acknowledged after entry {last} are gone, with their answers \
-             and idempotency keys: {voters} voters could do so without master {}",
+            "calls that the other masters acknowledged after entry {last}, with their results \
+             and idempotency keys: {voters} voters could commit without master {}",
             facts.id
         ));
         losses.push(
-            "agents that have carried out such calls come back ahead of the masters: they are \
-             shown as diverged, nothing of theirs is deleted, and agent reconcile settles it"
+            "agents that executed such calls will be ahead of the masters: they are shown as \
+             diverged and keep their data until you run 'holdfast agent reconcile'"
                 .to_owned(),
         );
     }
     if unconfirmed > 0 {
         losses.push(format!(
-            "nothing of the last {unconfirmed} entries, but they may stand for calls that were \
-             never answered with success"
+            "none of the last {unconfirmed} entries, but they may contain calls that never \
+             received a success response"
         ));
     }
     for entry in skipped {

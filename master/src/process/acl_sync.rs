@@ -1,31 +1,31 @@
-//! The access control lists that this master's edges judge by follow those that the cluster holds:
-//! on every master, also after a restart. Must not know who may set them. Next: `joining.rs`.
+//! Keeps this master's authorizer in sync with the replicated ACLs, on every master and across
+//! restarts.
 
 use resources::types::shared_str::Text;
 
 use crate::auth::{Acls, Authorizer};
 use crate::leader::Handle;
 
-/// Follows the lists for as long as it runs.
+/// Applies each change of the replicated ACLs. Never returns.
 pub(crate) async fn follow(handle: Handle, authorizer: Authorizer) {
     loop {
         let mut acls = handle.acls();
         loop {
             adopt(&authorizer, acls.borrow_and_update().as_ref());
             if acls.changed().await.is_err() {
-                // A snapshot took the place of the state that was followed.
+                // A snapshot replaced the replica, so subscribe again.
                 break;
             }
         }
     }
 }
 
-/// Puts the cluster's lists in force; where it has none, those of the flags.
+/// Activates the replicated ACLs, or those from the flags if the cluster has none.
 pub(crate) fn adopt(authorizer: &Authorizer, text: Option<&Text>) {
     let acls = text.map(|text| {
         Acls::parse(text).unwrap_or_else(|error| {
-            // Set by a newer program: what it forbids must not become allowed here.
-            tracing::error!(%error, "the cluster's access control lists cannot be read here");
+            // Fail closed: a newer version may have written rules that deny something.
+            tracing::error!(%error, "cannot parse the cluster's ACLs; denying all actions");
             Acls::closed()
         })
     });

@@ -1,6 +1,6 @@
-//! What a master is made of: the replica, the leader's loop, and the service on its public port.
-//! [`crate::run`] gives each its threads and sockets; a simulation brings a world of its own
-//! and runs the same parts as tasks. Must not decide anything. Next: `lib.rs`.
+//! Assembles a master from the replica, the leader's event loop and the public service.
+//! [`crate::run`] gives them real threads and sockets, and a simulation runs the same parts as
+//! tasks in its own environment.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use crate::leader::{Handle, Leader, MasterIdentity, WallClock};
 use crate::machine::Replica;
 use crate::{api, leader};
 
-/// Everything through which a master touches the world.
+/// A master's external dependencies, which a simulation replaces.
 #[derive(Clone)]
 pub struct World {
-    /// Disk, peers, threads, and what a fatal error does.
+    /// Disk, network, threads and the handling of fatal errors.
     pub environment: Environment,
-    /// What the log keeps, and how much at a time.
+    /// Size and retention limits of the log.
     pub limits: Limits,
-    /// Time for display.
+    /// Source of wall time, used for display.
     pub wall: WallClock,
 }
 
 impl World {
-    /// The real one.
+    /// Returns the operating system's implementations.
     #[must_use]
     pub fn os() -> Self {
         Self {
@@ -38,18 +38,18 @@ impl World {
     }
 }
 
-/// A master as tasks of its caller. It ends with their runtime.
+/// A master that runs as tasks on the caller's runtime and stops with it.
 pub struct Master {
     node: Node<Replica>,
     service: Service,
 }
 
 impl Master {
-    /// Starts a master in a given world. Nobody listens on its public port: connections are
-    /// handed in with [`Self::serve`].
+    /// Starts a master with the given dependencies. It binds no public port; pass connections to
+    /// [`Self::serve`].
     ///
     /// # Errors
-    /// [`StartError`], each one line for the operator.
+    /// Fails if the Raft node cannot start.
     pub async fn start_in(config: Config, world: World) -> Result<Self, StartError> {
         let node = start_node(&config, world.clone()).await?;
         let handle = Leader::start(node.clone(), leader_config(&config, world.wall));
@@ -57,13 +57,13 @@ impl Master {
         Ok(Self { node, service: service(&handle, &Arc::new(config)) })
     }
 
-    /// Its replica.
+    /// Returns the Raft node.
     #[must_use]
     pub const fn node(&self) -> &Node<Replica> {
         &self.node
     }
 
-    /// Serves a connection to the public port until it ends.
+    /// Serves one public connection until it closes.
     pub fn serve<S>(&self, stream: S, peer: SocketAddr) -> impl Future<Output = ()> + Send + use<S>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -72,7 +72,7 @@ impl Master {
     }
 }
 
-/// Starts the replica: a member, or a master that waits to be added.
+/// Starts the Raft node, either as a member or waiting to be added.
 pub(crate) async fn start_node(config: &Config, world: World) -> Result<Node<Replica>, StartError> {
     let node = NodeConfig {
         id: config.id,
@@ -90,14 +90,14 @@ pub(crate) async fn start_node(config: &Config, world: World) -> Result<Node<Rep
     }
 }
 
-/// Everything that is served on the public port.
+/// Builds the service for the public port.
 pub(crate) fn service(handle: &Handle, config: &Arc<Config>) -> Service {
     let app = App::new(handle.clone(), Arc::clone(config));
     let agents = agent::Agents::new(handle.clone(), config, app.refusals());
     Service::new(Arc::new(app), agents)
 }
 
-/// The settings of the leader's loop.
+/// Builds the leader's configuration.
 pub(crate) fn leader_config(config: &Config, wall: WallClock) -> leader::Config {
     leader::Config {
         identity: MasterIdentity {

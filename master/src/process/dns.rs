@@ -1,5 +1,4 @@
-//! The IP address of a master whose name clients are told: some of them take the one and not the
-//! other. Must not know who asks.
+//! Resolves a master's advertised host name, because some clients use only the IP address.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -9,10 +8,10 @@ use tokio::time::timeout;
 
 use crate::config::Address;
 
-/// How long a name may be looked up.
+/// Timeout of a DNS lookup.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// IPv4 first, which all clients can read.
+/// Resolves an address, preferring IPv4, which all clients support.
 pub(crate) async fn ip(address: &Address) -> Option<IpAddr> {
     if let Some(ip) = address.ipv4() {
         return Some(ip.into());
@@ -21,7 +20,7 @@ pub(crate) async fn ip(address: &Address) -> Option<IpAddr> {
     let found: Vec<IpAddr> = match found {
         Ok(Ok(found)) => found.map(|place| place.ip()).collect(),
         Ok(Err(_)) | Err(_) => {
-            tracing::warn!(%address, "the name of a master has no address here");
+            tracing::warn!(%address, "cannot resolve a master's host name");
             Vec::new()
         }
     };

@@ -1,6 +1,5 @@
-//! How a master that was started with `--join` gets into a cluster: it asks any master of it to
-//! be added as a learner, again until it finds itself among the members. Promotion is an
-//! operator's choice. Must not know who leads: a redirect says it. Next: `lib.rs`.
+//! Implements `--join`: asks any master of the cluster to add this one as a learner, following
+//! redirects and retrying until it is a member. Promotion to voter is left to an operator.
 
 use std::time::Duration;
 
@@ -12,16 +11,16 @@ use serde_json::{Value, json};
 use crate::config::{Config, Join};
 use crate::machine::Replica;
 
-/// First pause between two attempts; each is twice the one before.
+/// Initial delay between attempts. It doubles after each one.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Longest pause.
+/// Maximum delay between attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// How long one attempt may take: the leader looks for this master at its peer address.
+/// Timeout of one attempt, which includes the leader connecting to this master's peer address.
 const ATTEMPT: Duration = Duration::from_secs(30);
-/// Redirects that one attempt follows.
+/// Maximum number of redirects per attempt.
 const REDIRECTS_MAX: usize = 4;
 
-/// Asks until this master is a member. Ends at once for a directory that is one already.
+/// Retries until this master is a member. Returns at once if it already is one.
 pub(crate) async fn ask(node: Node<Replica>, join: Join, config: &Config) {
     let id = config.id;
     let is_member = || node.membership().iter().any(|member| member.id == id);
@@ -31,16 +30,17 @@ pub(crate) async fn ask(node: Node<Replica>, join: Join, config: &Config) {
     if let Some(identity) = &config.identities.public {
         client = client.use_preconfigured_tls(identity.client_config());
     }
-    let client = client.build().expect("its certificates were checked before");
+    let client = client.build().expect("the TLS configuration was validated at startup");
     let mut pause = PAUSE;
     let mut told = None;
     loop {
-        // The leader calls this master while it adds it, and TLS lets only known masters in.
+        // The leader connects to this master while adding it, and peer TLS admits only known
+        // masters.
         if config.identities.peer.is_some() {
             node.expect_calls_from([join.address.to_string()]);
             match peer_addresses(&client, &join).await {
                 Ok(addresses) => node.expect_calls_from(addresses),
-                Err(error) => tracing::debug!(%error, "the members were not listed"),
+                Err(error) => tracing::debug!(%error, "cannot list the cluster's members"),
             }
         }
         if is_member() {
@@ -52,7 +52,7 @@ pub(crate) async fn ask(node: Node<Replica>, join: Join, config: &Config) {
                 return;
             }
             Err(reason) if told.as_ref() != Some(&reason) => {
-                tracing::warn!(%id, peer, cluster = %join, reason, "not added yet");
+                tracing::warn!(%id, peer, cluster = %join, reason, "cannot join yet; retrying");
                 told = Some(reason);
             }
             Err(_) => {}
@@ -83,7 +83,7 @@ async fn attempt(client: &Client, join: &Join, body: &Value) -> Result<(), Strin
     Err("too many redirects".to_owned())
 }
 
-/// The peer addresses of the members, as the master of `--join` knows them.
+/// Fetches the members' peer addresses from the master named by `--join`.
 async fn peer_addresses(client: &Client, join: &Join) -> reqwest::Result<Vec<String>> {
     let request = signed(client.get(format!("{join}/api/v1/server")), join);
     let server: Value = request.send().await?.error_for_status()?.json().await?;
@@ -98,7 +98,7 @@ fn signed(request: RequestBuilder, join: &Join) -> RequestBuilder {
     }
 }
 
-/// An error with all that is below it, in one line.
+/// Formats an error and its sources on one line.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -1,4 +1,10 @@
-//! Process.
+//! Process-level wiring and background tasks of a master.
+//!
+//! - `assembly.rs`: connects the replica, the leader and the API
+//! - `threads.rs`: the dedicated threads for consensus and the leader
+//! - `join.rs`: joins an existing cluster
+//! - `acl_sync.rs`: applies the replicated ACLs locally
+//! - `dns.rs`: resolves advertised host names
 
 pub(crate) mod acl_sync;
 pub(crate) mod assembly;

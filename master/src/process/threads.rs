@@ -1,16 +1,14 @@
-//! The threads of a master, apart from the public ones: one for consensus and one for the calls
-//! that wait for it. Must not know what runs on them. Next: `lib.rs`.
+//! Dedicated threads for consensus and for the leader, separate from the main runtime.
 //!
-//! | Thread | Runs | Never runs |
-//! |---|---|---|
-//! | `consensus` | Raft, its peers' gRPC, `apply` | anything that a client can make slow |
-//! | `leader` | the leader's loop, mutating calls, agents' messages | reads, any stream's socket |
-//! | the public ones | all other requests, agents' and schedulers' streams | |
+//! - `consensus` runs Raft, peer gRPC and `apply`, and nothing that a client can slow down.
+//! - `leader` runs the event loop, mutating calls and agent messages, but no reads or stream
+//!   sockets.
+//! - The main runtime runs all other requests, and the streams of agents and schedulers.
 //!
-//! Each of the first two is one thread, because its work is a few microseconds a piece and what
-//! would be won by a second one is lost in waking it. Between them a whole batch crosses at a
-//! time, so a storm of calls delays no heartbeat and costs no switch of threads for each call.
-//! The log's writer (`raft`) has a thread of its own.
+//! The first two are single threads, because each piece of their work takes microseconds and waking
+//! a second thread would cost more than it gains. They exchange whole batches, so a burst of calls
+//! delays no heartbeat and needs no context switch per call. The log writer in `raft` has its own
+//! thread.
 
 use std::io;
 use std::thread;
@@ -18,7 +16,7 @@ use std::thread;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 
-/// One thread with a runtime of its own. Dropped, it ends without waiting.
+/// A thread with its own runtime. Dropping it stops the thread without waiting.
 pub(crate) struct Thread {
     runtime: Handle,
     stop: CancellationToken,
@@ -37,7 +35,7 @@ impl Thread {
         Ok(Self { runtime: handle, stop })
     }
 
-    /// Where tasks of this thread are spawned.
+    /// Returns the handle for spawning tasks on this thread.
     pub(crate) const fn runtime(&self) -> &Handle {
         &self.runtime
     }

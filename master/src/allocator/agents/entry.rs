@@ -1,5 +1,5 @@
-//! One agent as the allocator holds it: what it was told, what it has offered, and what follows
-//! from both. Must not know of the order of frameworks. Next: `ledger.rs`.
+//! The allocator's record of one agent: its inputs, its held offers, and the values derived from
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -14,37 +14,38 @@ use crate::allocator::fairness::drf::NodeId;
 use crate::allocator::types::{AgentProfile, AgentResources, Standing};
 use crate::allocator::vec_map::Few;
 
-/// A place in the list of agents. Reused after its agent is gone.
+/// An agent's slot in the allocator. Reused after the agent is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct AgentIndex(pub(crate) usize);
 
-/// Why the next run must look at an agent.
+/// The clients to which the next cycle must offer an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) enum Work {
-    /// It need not: nobody who could take something has changed, nor has what is free.
+    /// None: neither the free resources nor the eligible clients changed.
     #[default]
     Nothing,
-    /// Only these may take something that they did not before.
+    /// Only these clients may accept something new.
     Clients(BTreeSet<NodeId>),
-    /// Anybody may.
+    /// All clients.
     Everything,
 }
 
-/// An agent.
+/// The allocator's record of an agent.
 #[derive(Debug)]
 pub(crate) struct Agent {
     pub(crate) agent_id: AgentId,
     pub(crate) profile: AgentProfile,
     pub(crate) standing: Standing,
     pub(crate) resources: AgentResources,
-    /// Offered, or accepted and not yet applied.
+    /// Resources that are offered, or accepted but not yet applied.
     pub(crate) held: Few<NodeId, Resources>,
     pub(crate) free: Free,
     pub(crate) ledger: Ledger,
     pub(crate) work: Work,
-    /// `free` and `ledger` do not follow from the rest: they must be made anew.
+    /// `free` and `ledger` are out of date and must be recomputed.
     pub(crate) is_stale: bool,
-    /// What is used and held lies within the total, so that what comes back is free again.
+    /// Used and held resources fit within the total, so released resources can be added straight to
+    /// `free`.
     pub(super) is_exact: bool,
     pub(crate) has_gpus: bool,
     /// Unreachable or unregistered: only its reservations count, and only against quota.
@@ -69,8 +70,8 @@ impl Agent {
         }
     }
 
-    /// Makes `free` anew: the total without what tasks use, what is held, and what unconfirmed
-    /// orders made, of which tasks use first. Says whether it is not as it was.
+    /// Recomputes `free` as the total minus used, held and unconfirmed resources. Usage is taken
+    /// from the unconfirmed part first. Returns whether `free` changed.
     pub(crate) fn recount(&mut self, kinds: &mut Kinds) -> bool {
         let AgentResources { total, unconfirmed, used } = &self.resources;
         let mut taken = Resources::new();
@@ -108,11 +109,11 @@ impl Agent {
         has_changed
     }
 
-    /// Asks the next run to look at it; says whether it had not been asked to before.
+    /// Marks the agent for all clients. Returns whether it was not queued before.
     pub(crate) fn ask_everything(&mut self) -> bool {
         std::mem::replace(&mut self.work, Work::Everything) == Work::Nothing
     }
-    /// As above, for one framework.
+    /// Marks the agent for one client. Returns whether it was not queued before.
     pub(crate) fn ask_client(&mut self, client: NodeId) -> bool {
         match &mut self.work {
             Work::Nothing => {

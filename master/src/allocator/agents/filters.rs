@@ -1,6 +1,5 @@
-//! Refusals: a framework that declined some resources of an agent in a role is not offered any
-//! part of them again until the refusal ends (spec §4.4). Must not know what is free. Next:
-//! `quota.rs`.
+//! Decline filters. A framework that declined resources of an agent in a role is not offered any
+//! subset of them until the filter expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +10,8 @@ use super::entry::AgentIndex;
 use crate::allocator::fairness::drf::NodeId;
 use crate::allocator::vec_map::Few;
 
-/// Refusals kept per framework, role and agent; beyond it the one that ends first goes.
+/// Maximum number of filters per client and agent. Beyond it, the one that expires first is
+/// dropped.
 pub(super) const FILTERS_PER_PAIR_MAX: usize = 16;
 
 #[derive(Debug)]
@@ -21,7 +21,7 @@ struct Filter {
     serial: u64,
 }
 
-/// All refusals in force.
+/// All active filters.
 #[derive(Debug, Default)]
 pub(crate) struct Filters {
     by_agent: Vec<Few<NodeId, Vec<Filter>>>,
@@ -31,7 +31,7 @@ pub(crate) struct Filters {
 }
 
 impl Filters {
-    /// Adds a refusal. One that another covers for as long is not kept.
+    /// Adds a filter, unless an existing one covers the same resources for at least as long.
     pub(super) fn install(
         &mut self,
         agent: AgentIndex,
@@ -69,7 +69,7 @@ impl Filters {
         self.by_client.insert((client, agent));
     }
 
-    /// Whether the framework refused all of these parts together: one refusal covers each.
+    /// Returns whether a single filter covers each of these parts.
     pub(crate) fn refuse<'a>(
         &self,
         agent: AgentIndex,
@@ -78,7 +78,7 @@ impl Filters {
     ) -> bool {
         self.covering(agent, client, parts).next().is_some()
     }
-    /// When this is refused no more, if it is now.
+    /// Returns the time until which these resources are filtered, if they are.
     pub(crate) fn refused_until(
         &self,
         agent: AgentIndex,
@@ -87,7 +87,7 @@ impl Filters {
     ) -> Option<Timestamp> {
         self.covering(agent, client, std::iter::once(part)).map(|filter| filter.ends).max()
     }
-    /// The refusals that each cover all of these parts.
+    /// Returns the filters that cover each of these parts.
     fn covering<'a>(
         &self,
         agent: AgentIndex,
@@ -99,17 +99,17 @@ impl Filters {
             move |filter: &&Filter| parts.clone().all(|part| filter.refused.contains(part));
         own.into_iter().flatten().filter(covers)
     }
-    /// Something that is refused of an agent.
+    /// Returns the resources of any one filter on an agent.
     pub(crate) fn any_of(&self, agent: AgentIndex) -> Option<&Resources> {
         let (_, filters) = self.by_agent.get(agent.0)?.iter().next()?;
         Some(&filters.last()?.refused)
     }
-    /// Whether there is any refusal of this pair.
+    /// Returns whether the client has a filter on the agent.
     pub(crate) fn has(&self, agent: AgentIndex, client: NodeId) -> bool {
         self.by_agent.get(agent.0).is_some_and(|own| own.get(&client).is_some())
     }
 
-    /// Takes out the refusals that ended by `now` and says of whom.
+    /// Removes the filters that expired by `now` and returns their agents and clients.
     pub(crate) fn expire(&mut self, now: Timestamp) -> Vec<(AgentIndex, NodeId)> {
         let mut ended = Vec::new();
         while let Some(entry) = self.ends.first_entry() {
@@ -129,7 +129,7 @@ impl Filters {
         }
         ended
     }
-    /// Takes out all of a framework's in one role.
+    /// Removes all filters of a client.
     pub(crate) fn clear_client(&mut self, client: NodeId) {
         let span = (client, AgentIndex(0))..=(client, AgentIndex(usize::MAX));
         let pairs: Vec<_> = self.by_client.range(span).copied().collect();
@@ -137,7 +137,7 @@ impl Filters {
             self.clear_pair(agent, client);
         }
     }
-    /// Takes out all on one agent.
+    /// Removes all filters on an agent.
     pub(super) fn clear_agent(&mut self, agent: AgentIndex) {
         let Some(own) = self.by_agent.get(agent.0) else { return };
         let clients: Vec<NodeId> = own.iter().map(|(client, _)| *client).collect();
@@ -151,7 +151,7 @@ impl Filters {
             self.ends.remove(&(filter.ends, filter.serial));
         }
     }
-    /// How many agents a framework refuses something of, in one role.
+    /// Returns the number of agents on which a client has a filter.
     pub(crate) fn count_of(&self, client: NodeId) -> usize {
         self.by_client.range((client, AgentIndex(0))..=(client, AgentIndex(usize::MAX))).count()
     }

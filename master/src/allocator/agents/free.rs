@@ -1,5 +1,5 @@
-//! What of one agent can be offered now, grouped so that the part for one role is found without
-//! looking at the others' reservations. Must not know of offers made. Next: `agent.rs`.
+//! An agent's free resources, grouped by reservation role so that one role's part is found without
+//! scanning the others.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::allocator::fairness::drf::NodeId;
 use crate::allocator::types::Capabilities;
 use crate::allocator::vec_map::Few;
 
-/// Free resources. Shared volumes are always free: they stand apart and are never taken.
+/// Free resources. Shared volumes are stored separately and stay free when they are offered.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Free {
     pub(crate) unreserved: Resources,
@@ -25,7 +25,7 @@ pub(crate) struct Free {
 }
 
 impl Free {
-    /// Groups what is free, and sets the shared volumes beside it.
+    /// Groups the unshared free resources by role and adds the shared volumes.
     pub(crate) fn new(free: &Resources, shared: Vec<Resource>, kinds: &mut Kinds) -> Self {
         let has_reserved = free.iter().any(Resource::is_reserved);
         let unreserved = if has_reserved { free.unreserved() } else { free.clone() };
@@ -42,14 +42,14 @@ impl Free {
         Self { unreserved, reserved, shared: shared.into(), owned, has_revocable, has_refined }
     }
 
-    /// Whether nothing is free, shared volumes aside.
+    /// Returns whether nothing is free apart from shared volumes.
     pub(crate) fn is_empty(&self) -> bool {
         self.unreserved.is_empty() && self.reserved.is_empty()
     }
     pub(crate) fn has_shared(&self) -> bool {
         !self.shared.is_empty()
     }
-    /// Everything, each shared volume once.
+    /// Returns all free resources, with each shared volume once.
     pub(crate) fn all(&self) -> Resources {
         let mut all = self.unreserved.clone();
         for (_, part) in self.reserved.iter() {
@@ -60,14 +60,14 @@ impl Free {
         }
         all
     }
-    /// The scalars of everything.
+    /// Sums the scalars of all free resources.
     pub(crate) fn amounts(&self, kinds: &mut Kinds) -> Amounts {
         let mut sum = kinds.amounts(&self.unreserved);
         sum.add(&self.owned);
         sum
     }
-    /// The places of the roles that something is reserved for, without those below another of
-    /// them and those without a place: their subtrees are where reserved resources can go.
+    /// Returns the tree nodes of the topmost roles with a reservation here, skipping roles without
+    /// a node. Reserved resources can go only to their subtrees.
     pub(crate) fn topmost_owners(&self, place: impl Fn(&Role) -> Option<NodeId>) -> Vec<NodeId> {
         let shared = self.shared.iter().filter_map(Resource::reservation_role);
         let owners = self.reserved.iter().map(|(owner, _)| owner).chain(shared);
@@ -77,7 +77,7 @@ impl Free {
         owners.iter().filter(|(role, _)| is_topmost(role)).map(|(_, place)| *place).collect()
     }
 
-    /// The unshared groups that `role` may be offered, as they lie.
+    /// Returns the unshared groups that `role` may be offered, without merging them.
     pub(crate) fn groups_for(&self, role: &Role) -> Vec<&Resources> {
         let mut groups = vec![&self.unreserved];
         if !self.reserved.is_empty() {
@@ -86,8 +86,8 @@ impl Free {
         }
         groups
     }
-    /// What `role` may be offered of it and a framework of these capabilities understands;
-    /// no shared volume that is in `given` (spec §8.3, steps 3 and 4).
+    /// Returns the resources that `role` may be offered and that these capabilities support, except
+    /// the shared volumes in `allocated`.
     pub(crate) fn candidate(
         &self,
         role: &Role,
@@ -108,7 +108,7 @@ impl Free {
             let stripped = (self.has_refined && !capabilities.reservation_refinement)
                 .then(|| group.filter(is_understood));
             let group = stripped.as_ref().unwrap_or(group);
-            // The smaller into the larger, which is cheap to copy.
+            // Add the smaller set to the larger, since cloning a set is cheap.
             if group.len() > candidate.len() {
                 let smaller = std::mem::replace(&mut candidate, group.clone());
                 candidate.add_all(&smaller);
@@ -129,16 +129,16 @@ impl Free {
         candidate
     }
 
-    /// Whether nothing of it is reserved or shared: the candidate of anybody is everything.
+    /// Returns whether nothing is reserved or shared, so that every role sees the same resources.
     pub(crate) fn is_plain(&self) -> bool {
         self.reserved.is_empty() && self.shared.is_empty()
     }
-    /// Whether frameworks of these capabilities understand all of it.
+    /// Returns whether these capabilities support all of the free resources.
     pub(crate) fn is_understood(&self, capabilities: Capabilities) -> bool {
         (!self.has_revocable || capabilities.revocable_resources)
             && (!self.has_refined || capabilities.reservation_refinement)
     }
-    /// Takes out all that `role` may be offered.
+    /// Removes all unshared resources that `role` may be offered.
     pub(crate) fn take_all(&mut self, role: &Role, kinds: &mut Kinds) {
         self.unreserved = Resources::new();
         if !self.reserved.is_empty() {
@@ -149,7 +149,7 @@ impl Free {
             }
         }
     }
-    /// Takes out what is given away.
+    /// Removes allocated resources.
     pub(crate) fn take(&mut self, resources: &Resources, kinds: &mut Kinds) {
         self.owned.subtract(&kinds.amounts_where(resources, is_owned));
         for resource in resources.iter_with_shares().filter(|resource| !resource.shared) {
@@ -163,13 +163,13 @@ impl Free {
         }
         self.reserved.retain(|part| !part.is_empty());
     }
-    /// Puts in what comes back.
+    /// Adds released resources.
     pub(super) fn put(&mut self, resources: &Resources, kinds: &mut Kinds) {
         if self.unreserved.is_empty() && !resources.iter().any(Resource::is_reserved) {
             self.unreserved = resources.clone();
         } else {
             self.owned.add(&kinds.amounts_where(resources, is_owned));
-            // As whole sets, which share their entries with those of the state.
+            // Add whole sets, which share their entries with the replicated state.
             let unshared = resources.filter(|resource| !resource.shared);
             self.unreserved.add_all(&unshared.unreserved());
             add_reserved(&mut self.reserved, &unshared);
@@ -179,7 +179,7 @@ impl Free {
     }
 }
 
-/// Adds what is reserved of `resources` to the groups of its owners.
+/// Adds the reserved part of `resources` to the groups of its roles.
 fn add_reserved(groups: &mut Few<Role, Resources>, resources: &Resources) {
     for (owner, part) in resources.reservations() {
         if let (known, false) = groups.get_or_insert(owner, part.clone()) {

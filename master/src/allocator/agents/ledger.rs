@@ -1,6 +1,5 @@
-//! What one agent adds to the sums of the cluster: shares, quota, totals. An agent's old ledger
-//! is withdrawn and its new one deposited, so that no sum can drift. Must not know what is done
-//! with the sums. Next: `filters.rs`.
+//! Tracks each agent's contribution to the cluster totals for shares and quota. On a change, the
+//! old ledger is subtracted and the new one added, so that the totals cannot drift.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,21 +16,21 @@ use crate::allocator::frameworks::clients::Clients;
 use crate::allocator::vec_map::Few;
 use crate::state::reservations::owner_guard::GuardedRoles;
 
-/// One agent's part of the sums.
+/// One agent's contribution to the totals.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
     total: Amounts,
     /// Used and held, per framework and role.
     clients: Few<NodeId, Amounts>,
-    /// Shared volumes that several below one node hold count there once.
+    /// Corrections that make a shared volume count once at a node with several holders below it.
     duplicates: Vec<(NodeId, Amounts)>,
-    /// What counts against the quota of each role that has one.
+    /// Consumption per role with quota.
     consumed: BTreeMap<Role, Amounts>,
-    /// Free and countable: what guarantees can still be met from.
+    /// Free unreserved scalars, which are available to meet guarantees.
     open: Amounts,
 }
 
-/// The sums of the cluster.
+/// The cluster-wide totals.
 #[derive(Debug)]
 pub(crate) struct Books {
     pub(crate) kinds: Kinds,
@@ -42,17 +41,18 @@ pub(crate) struct Books {
 }
 
 impl Books {
-    /// Replaces an agent's part by what follows from its present state.
+    /// Recomputes an agent's ledger and updates the totals.
     pub(crate) fn restate(&mut self, agent: &mut Agent) {
         let ledger = self.ledger_of(agent);
         if ledger != agent.ledger {
-            // Deposit first: a framework that stays is never without entries in between.
+            // Add before subtracting, so that a remaining client's reference count never reaches
+            // zero.
             self.deposit(&ledger);
             let before = std::mem::replace(&mut agent.ledger, ledger);
             self.withdraw(&before);
         }
     }
-    /// Takes an agent's part out for good.
+    /// Subtracts the ledger of a removed agent.
     pub(crate) fn close(&mut self, agent: &mut Agent) {
         let before = std::mem::take(&mut agent.ledger);
         self.withdraw(&before);
@@ -115,7 +115,7 @@ impl Books {
         ledger.open = self.kinds.amounts_where(&agent.free.unreserved, is_countable);
     }
 
-    /// The place of a framework in a role, made when there is none.
+    /// Returns the node of a framework in a role, creating it if needed.
     pub(crate) fn client(&mut self, role: &Role, framework_id: &FrameworkId) -> NodeId {
         let client = self.tree.client(role, framework_id);
         self.clients.ensure(client, role, framework_id);
@@ -150,7 +150,7 @@ impl Books {
         }
     }
 
-    /// Books what a run gives away, and keeps the orders sorted.
+    /// Adds an allocation to the shares and keeps the DRF order sorted.
     pub(crate) fn grant(&mut self, agent: &mut Agent, client: NodeId, amounts: &Amounts) {
         self.tree.grant(client, amounts, &self.kinds);
         let (own, is_new) = agent.ledger.clients.get_or_insert(client, Amounts::default());
@@ -159,8 +159,8 @@ impl Books {
             self.clients.refer(client);
         }
     }
-    /// Books what a run gives away against quota; at once, while [`Self::grant`] waits until
-    /// the agent's turn is over.
+    /// Charges an allocation against quota. This happens at once, whereas [`Self::grant`] waits
+    /// until the agent is fully allocated.
     pub(crate) fn consume(&mut self, agent: &mut Agent, client: NodeId, given: &Resources) {
         let amounts = self.kinds.amounts_where(given, is_countable);
         self.quotas.close(&amounts);
@@ -171,7 +171,7 @@ impl Books {
             agent.ledger.consumed.entry(top).or_default().add(&amounts);
         }
     }
-    /// Books what comes back and is free again.
+    /// Subtracts released resources from the shares and from quota consumption.
     pub(super) fn give_back(
         &mut self,
         agent: &mut Agent,
@@ -194,7 +194,7 @@ impl Books {
             }
         }
     }
-    /// Forgets that an agent has entries of a framework that holds nothing there any more.
+    /// Drops a client's ledger entry once it holds nothing on the agent.
     pub(super) fn leave(&mut self, agent: &mut Agent, client: NodeId) {
         if agent.ledger.clients.get(&client).is_some_and(Amounts::is_zero)
             && agent.held.get(&client).is_none()

@@ -1,5 +1,10 @@
-//! What the allocator is told of agents, and what becomes of what it gave. Nothing is decided
-//! here. Next: `frameworks.rs`.
+//! Allocator methods that record agent changes, released offers, quota and weights. They only
+//! update state; the next cycle allocates.
+//!
+//! - `entry.rs`: the allocator's record of one agent
+//! - `free.rs`: an agent's free resources, grouped by role
+//! - `ledger.rs`: an agent's contribution to the cluster totals
+//! - `filters.rs`: decline filters
 
 pub(super) mod entry;
 pub(super) mod filters;
@@ -22,21 +27,21 @@ use super::amounts::is_countable;
 use super::types::{AgentProfile, AgentResources, REFUSE_MAX, Standing};
 use crate::state::reservations::owner_guard::GuardedRoles;
 
-/// What was offered of one agent to a framework in a role: an offer, without its id.
+/// Resources of one agent that were allocated to a framework in a role: an offer without its id.
 #[derive(Debug, Clone, Copy)]
 pub struct Given<'a> {
-    /// To whom.
+    /// The receiving framework.
     pub framework_id: &'a FrameworkId,
-    /// In which role.
+    /// The role that the resources are allocated to.
     pub role: &'a Role,
-    /// Of which agent.
+    /// The agent with the resources.
     pub agent_id: &'a AgentId,
-    /// What, in unallocated form.
+    /// The resources, in unallocated form.
     pub resources: &'a Resources,
 }
 
 impl Allocator {
-    /// Tells what an agent is. Refusals of it are void when its attributes changed.
+    /// Sets an agent's profile. Its filters are cleared if its attributes changed.
     pub fn agent_changed(&mut self, agent_id: &AgentId, profile: AgentProfile) {
         let index = self.index_of(agent_id);
         let Some(agent) = &mut self.agents[index.0] else { return };
@@ -49,8 +54,8 @@ impl Allocator {
             self.ask_everything(index);
         }
     }
-    /// Tells what an agent has and what of it is not free; takes the place of what was told
-    /// before. Costs little: it is worked off once, by the next run.
+    /// Replaces an agent's total and used resources. This is cheap: the next cycle does the
+    /// recomputation.
     pub fn agent_resources(&mut self, agent_id: &AgentId, resources: AgentResources) {
         let index = self.index_of(agent_id);
         if let Some(agent) = &mut self.agents[index.0] {
@@ -59,7 +64,7 @@ impl Allocator {
             self.mark_stale(index);
         }
     }
-    /// Tells whether an agent may be offered. A new one may not.
+    /// Activates or deactivates an agent. A new agent is inactive.
     pub fn agent_standing(&mut self, agent_id: &AgentId, standing: Standing) {
         let index = self.index_of(agent_id);
         let Some(agent) = &mut self.agents[index.0] else { return };
@@ -74,7 +79,7 @@ impl Allocator {
             Standing::Inactive => self.active_agents -= 1,
         }
     }
-    /// Forgets an agent, and what was given of it.
+    /// Removes an agent and its allocations.
     pub fn agent_removed(&mut self, agent_id: &AgentId) {
         let Some(index) = self.by_agent_id.remove(agent_id) else { return };
         self.filters.clear_agent(index);
@@ -85,8 +90,8 @@ impl Allocator {
             self.vacating.push(index);
         }
     }
-    /// Like [`Self::agent_removed`], but the agent may come back: until then its reservations
-    /// count against quota.
+    /// Like [`Self::agent_removed`], for an agent that may return. Its reservations still count
+    /// against quota.
     pub fn agent_absent(&mut self, agent_id: &AgentId, total: &Resources) {
         self.agent_removed(agent_id);
         let total = total.filter(Resource::is_reserved);
@@ -118,9 +123,9 @@ impl Allocator {
         index
     }
 
-    /// An offer ended: declined, rescinded, expired, or its ACCEPT is applied or refused. What
-    /// the ACCEPT uses must have been told by [`Self::agent_resources`] before. More than is
-    /// held is not given back; of an agent that is gone nothing is.
+    /// Releases an offer that was declined, rescinded, expired or accepted. For an ACCEPT, call
+    /// [`Self::agent_resources`] with the new usage first. Resources that are not held, and removed
+    /// agents, are ignored.
     pub fn give_back(&mut self, given: Given<'_>) {
         let Some(index) = self.by_agent_id.get(given.agent_id).copied() else { return };
         let Some(client) = self.books.tree.find_client(given.role, given.framework_id) else {
@@ -135,7 +140,7 @@ impl Allocator {
         }
         if agent.is_stale || !agent.is_exact || !is_held || agent.free.has_shared() {
             self.mark_stale(index);
-            // A shared volume that comes back changes nothing but who may have it again.
+            // Releasing a shared volume frees nothing, but this client may be offered it again.
             self.ask_everything(index);
             return;
         }
@@ -144,8 +149,8 @@ impl Allocator {
         self.books.leave(agent, client);
         self.ask_everything(index);
     }
-    /// A framework does not want these, or any part of them, for a while: no time at all means
-    /// no refusal, a short one lasts one interval, the longest a year.
+    /// Installs a decline filter for these resources and their subsets. A zero duration installs
+    /// none; others are clamped between one allocation interval and one year.
     pub fn refuse(&mut self, given: Given<'_>, refuse: Duration, now: Timestamp) {
         let (Some(index), Some(client)) = (
             self.by_agent_id.get(given.agent_id).copied(),
@@ -158,13 +163,13 @@ impl Allocator {
             self.filters.install(index, client, given.resources.clone(), now + refuse);
         }
     }
-    /// [`Self::give_back`] and [`Self::refuse`] of the same.
+    /// Releases the resources and installs a filter for them.
     pub fn decline(&mut self, given: Given<'_>, refuse: Duration, now: Timestamp) {
         self.give_back(given);
         self.refuse(given, refuse, now);
     }
 
-    /// Sets the quota of a top-level role; an empty one takes it away.
+    /// Sets the quota of a top-level role. An empty quota removes it.
     pub fn set_quota(&mut self, role: &Role, quota: &Quota) {
         let is_new = self.books.quotas.set(role, quota, &mut self.books.kinds);
         if is_new {
@@ -173,37 +178,38 @@ impl Allocator {
             }
         }
     }
-    /// Sets the roles in which frameworks are not offered what another principal made.
+    /// Sets the roles in which frameworks are not offered resources owned by another principal.
     pub fn set_guarded_roles(&mut self, roles: GuardedRoles) {
         self.books.guarded_roles = roles;
         for at in 0..self.agents.len() {
             self.ask_everything(AgentIndex(at));
         }
     }
-    /// Sets the weight of a role in millionths; none is one.
+    /// Sets a role's weight in millionths; `None` means a weight of one.
     pub fn set_weight(&mut self, role: &Role, millionths: Option<u64>) {
         self.books.tree.set_weight(role, millionths);
     }
 }
 
-/// What has to be taken back when quota changes (spec §5.2). What is offered counts as consumed.
+/// Queries that decide which offers to rescind after a quota change. Offered resources count as
+/// consumed.
 impl Allocator {
-    /// The kinds of which a role with quota has more than its limits allow.
+    /// Returns the resource names for which a role exceeds its limits.
     pub fn above_limits(&mut self, role: &Role) -> BTreeSet<String> {
         self.rebuild(usize::MAX);
         self.names(&self.books.quotas.excess(role))
     }
-    /// The kinds of which what is free does not suffice for what guarantees miss.
+    /// Returns the resource names for which the free amount cannot cover the unmet guarantees.
     pub fn short_of(&mut self) -> BTreeSet<String> {
         self.rebuild(usize::MAX);
         self.names(&self.books.quotas.shortage())
     }
-    /// Whether the guarantee of the role, or of the one above it, is met without these.
+    /// Returns whether the guarantee over this role is still met without these resources.
     pub fn can_spare(&mut self, role: &Role, resources: &Resources) -> bool {
         let amounts = self.books.kinds.amounts_where(resources, is_countable);
         self.books.quotas.can_spare(role, &amounts)
     }
-    /// Whether any of these kinds is in them, free for whoever comes first.
+    /// Returns whether `resources` has an unreserved, non-revocable scalar with one of these names.
     #[must_use]
     pub fn holds_any(kinds: &BTreeSet<String>, resources: &Resources) -> bool {
         resources

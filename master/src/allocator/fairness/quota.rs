@@ -1,9 +1,8 @@
-//! Guarantees and limits of top-level roles (spec §5.5, §8.4). Consumption is what is reserved
-//! for the role or below it, allocated or not, and what is allocated to it or below it of the
-//! unreserved non-revocable scalars. Must not know of frameworks. Next: `cycle.rs`.
+//! Enforces the guarantees and limits of top-level roles. A role consumes the reservations in its
+//! subtree, allocated or not, plus the unreserved non-revocable scalars allocated to its subtree.
 //!
-//! A role that once had a quota stays counted until the term ends: its sums would otherwise
-//! have to be made anew when the quota comes back.
+//! A role that once had a quota stays tracked until the term ends, which avoids recomputing its
+//! totals if the quota is set again.
 
 use std::collections::BTreeMap;
 
@@ -30,30 +29,30 @@ impl Entry {
     }
 }
 
-/// A candidate after quota, and whether quota took something from it.
+/// A candidate offer after quota, and whether quota reduced it.
 #[derive(Debug)]
 pub(crate) struct Trimmed {
     pub(crate) resources: Resources,
     pub(crate) is_trimmed: bool,
 }
 
-/// All quotas, and what they are measured by.
+/// All quotas, with consumption and headroom.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
     roles: BTreeMap<Role, Entry>,
-    /// What guarantees still miss: the headroom to be kept.
+    /// The required headroom: the sum of unmet guarantees.
     required: Amounts,
-    /// What is free and countable on all agents: the headroom there is.
+    /// The available headroom: free unreserved scalars on all agents.
     open: Amounts,
     has_moved: bool,
 }
 
 impl Quotas {
-    /// Whether no role ever had one in this term.
+    /// Returns whether no role has had a quota in this term.
     pub(crate) fn is_empty(&self) -> bool {
         self.roles.is_empty()
     }
-    /// The top-level role with a quota that `role` is or lies below.
+    /// Returns the top-level role with a quota that is `role` or its ancestor.
     pub(crate) fn role_over(&self, role: &Role) -> Option<&Role> {
         if self.roles.is_empty() {
             return None;
@@ -67,8 +66,8 @@ impl Quotas {
     fn entry_over(&self, role: &Role) -> Option<&Entry> {
         self.role_over(role).and_then(|role| self.roles.get(role))
     }
-    /// Sets the quota of a role. Says whether the role was not counted before: then every
-    /// agent's ledger must be restated.
+    /// Sets a role's quota. Returns whether the role was untracked, in which case all ledgers must
+    /// be recomputed.
     pub(crate) fn set(&mut self, role: &Role, quota: &Quota, kinds: &mut Kinds) -> bool {
         let is_new = !self.roles.contains_key(role);
         let guarantees = kinds.quantities(&quota.guarantees);
@@ -103,21 +102,21 @@ impl Quotas {
             self.has_moved |= !amounts.is_zero();
         }
     }
-    /// Something became free.
+    /// Adds freed resources to the available headroom.
     pub(crate) fn open(&mut self, amounts: &Amounts) {
         self.open.add(amounts);
         self.has_moved |= !amounts.is_zero();
     }
-    /// Something is free no more.
+    /// Subtracts resources from the available headroom.
     pub(crate) fn close(&mut self, amounts: &Amounts) {
         self.open.subtract(amounts);
     }
-    /// Whether something changed for the better since the last time it was asked: what quota
-    /// withheld may be offered now.
+    /// Returns whether quota may have loosened since the last call, so that withheld resources can
+    /// be offered.
     pub(crate) fn take_moved(&mut self) -> bool {
         std::mem::take(&mut self.has_moved)
     }
-    /// The roles whose guarantees are not met.
+    /// Returns the roles with unmet guarantees.
     pub(crate) fn unsatisfied(&self) -> impl Iterator<Item = &Role> {
         let unmet = self.roles.iter().filter(|(_, entry)| entry.missing().next().is_some());
         unmet.map(|(role, _)| role)
@@ -126,21 +125,21 @@ impl Quotas {
         self.roles.get(role).is_none_or(|entry| entry.missing().next().is_none())
     }
 
-    /// The kinds of which a role has more than its limits allow.
+    /// Returns the kinds for which a role exceeds its limits.
     pub(crate) fn excess(&self, role: &Role) -> Vec<usize> {
         let Some(entry) = self.roles.get(role) else { return Vec::new() };
         let limits = entry.limits.iter();
         let above = limits.filter(|(kind, limit)| entry.consumed.get(**kind) > **limit);
         above.map(|(kind, _)| *kind).collect()
     }
-    /// The kinds of which guarantees miss more than what is free.
+    /// Returns the kinds for which the required headroom exceeds the available.
     pub(crate) fn shortage(&self) -> Vec<usize> {
         let required = self.required.iter();
         let short =
             required.filter(|(kind, required)| *required > 0 && *required > self.open.get(*kind));
         short.map(|(kind, _)| kind).collect()
     }
-    /// Whether a role's guarantee is met without this part of what it has.
+    /// Returns whether a role's guarantee is still met without these amounts.
     pub(crate) fn can_spare(&self, role: &Role, amounts: &Amounts) -> bool {
         self.entry_over(role).is_none_or(|entry| {
             let mut guarantees = entry.guarantees.iter().filter(|(_, amount)| *amount > 0);
@@ -150,8 +149,9 @@ impl Quotas {
         })
     }
 
-    /// The first stage: of the countable ones what the guarantee misses, and more as limits and
-    /// headroom allow; of the others all. None when nothing helps the guarantee.
+    /// Trims a candidate for the first stage. Countable resources cover the unmet guarantee, plus
+    /// as much as limits and headroom allow; all others are kept. Returns `None` if nothing
+    /// contributes to the guarantee.
     pub(crate) fn guarantee(
         &self,
         kinds: &mut Kinds,
@@ -176,8 +176,8 @@ impl Quotas {
         resources.add_all(&trimmed.resources);
         Some(Trimmed { resources, ..trimmed })
     }
-    /// The second stage: of the countable ones what limits and headroom allow; of the others
-    /// all. As in Mesos' code, headroom chops like a limit.
+    /// Trims a candidate's countable resources to the limits and headroom, for the second stage. As
+    /// in Mesos, headroom shrinks an offer like a limit does.
     pub(crate) fn trim(&self, kinds: &mut Kinds, candidate: Resources, role: &Role) -> Trimmed {
         let wanted = kinds.amounts_where(&candidate, is_countable);
         let entry = self.entry_over(role);
@@ -207,7 +207,7 @@ impl Quotas {
         let limits = Limits(limits.collect());
         Trimmed { resources: countable.shrunk_to_limits(&limits), is_trimmed: true }
     }
-    /// The same kinds and amounts for a candidate of the second stage, with the reasons.
+    /// Returns the second-stage bounds for a candidate, with the figures behind them.
     pub(crate) fn bounds_of(
         &self,
         kinds: &mut Kinds,
@@ -228,8 +228,8 @@ impl Quotas {
         });
         bounds.collect()
     }
-    /// The kinds of which less than `wanted` may go, and how much. `given` is promised to the
-    /// same role already and not yet counted.
+    /// Returns the kinds for which less than `wanted` may be allocated, with their bounds.
+    /// `promised` is already assigned to the role but not yet counted.
     fn bounds(
         &self,
         wanted: &Amounts,
@@ -246,7 +246,8 @@ impl Quotas {
             }
             let required = self.required.get(kind);
             if required > 0 {
-                // What is given lowers both sides by the same: it helps the guarantee.
+                // The promised amount cancels out: it lowers the available and required headroom
+                // equally.
                 bound = bound.min(self.open.get(kind) - required);
             }
             if bound < amount {

@@ -1,12 +1,12 @@
-//! The dominant share of a node of the role tree as an exact fraction. Must not know of trees.
-//! Next: `drf.rs`.
+//! The dominant share of a node in the role tree, as an exact fraction.
 
 use std::cmp::Ordering;
 
-/// A weight of one, in millionths (decisions, part E).
+/// A weight of one, in millionths.
 pub(super) const WEIGHT_ONE: u64 = 1_000_000;
 
-/// `part / (whole × weight)`. Never divided: two are compared by cross-multiplication.
+/// The fraction `part / (whole × weight)`. Shares are compared by cross-multiplication, without
+/// division.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Share {
     pub(crate) part: u64,
@@ -17,7 +17,7 @@ pub(crate) struct Share {
 impl Share {
     pub(super) const NOTHING: Self = Self { part: 0, whole: 1, weight: WEIGHT_ONE };
 
-    /// The larger of two fractions of the same weight.
+    /// Returns the larger of two shares with the same weight.
     pub(crate) fn max(self, other: Self) -> Self {
         if self.compare(&other) == Ordering::Less { other } else { self }
     }
@@ -32,7 +32,7 @@ impl Share {
     }
 }
 
-/// `a × b × c` in 192 bits, high part first: the exact product needs more than a `u128`.
+/// Returns `a × b × c` in 192 bits, high part first. The exact product does not fit into a `u128`.
 fn product(a: u64, b: u64, c: u64) -> (u128, u128) {
     const LOW: u128 = u64::MAX as u128;
     let (ab, c) = (u128::from(a) * u128::from(b), u128::from(c));

@@ -1,5 +1,5 @@
-//! The frameworks per role: what each understands and wants, and whether its place is still
-//! needed. Must not know of agents. Next: `ledger.rs`.
+//! Stores the settings of each client (a framework in one role) and frees clients that are no
+//! longer referenced.
 
 use std::collections::BTreeSet;
 
@@ -19,27 +19,27 @@ pub(crate) struct Client {
     pub(crate) capabilities: Capabilities,
     pub(crate) min_allocatable: Option<MinAllocatable>,
     pub(crate) constraints: Option<Constraints>,
-    /// The framework has the role now.
+    /// The framework is currently subscribed to the role.
     pub(super) is_subscribed: bool,
     pub(super) is_suppressed: bool,
-    /// Agents with entries of it.
+    /// Number of agents whose ledger has an entry for this client.
     references: usize,
 }
 
 impl Client {
-    /// What an offer to it must hold at least.
+    /// Returns the minimum size of an offer to this client.
     pub(crate) fn minimum<'a>(&'a self, settings: &'a Settings) -> &'a MinAllocatable {
         self.min_allocatable.as_ref().unwrap_or(&settings.min_allocatable)
     }
 }
 
-/// All of them, by their place in the tree.
+/// All clients, indexed by tree node.
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
     places: Vec<Option<Client>>,
-    /// Those with a minimum of their own: they may take what nobody else wants.
+    /// Clients with their own minimum, which may accept less than the default.
     with_own_minimum: BTreeSet<NodeId>,
-    /// Those whose place may be needed no more.
+    /// Clients to check in the next sweep.
     idle: BTreeSet<NodeId>,
 }
 
@@ -50,18 +50,18 @@ impl Clients {
     pub(crate) fn role(&self, client: NodeId) -> Option<&Role> {
         self.get(client).map(|client| &client.role)
     }
-    /// Whose place it is.
+    /// Returns a client's framework and role.
     ///
     /// # Panics
-    /// When it is nobody's.
+    /// Panics if the slot is vacant.
     pub(crate) fn key(&self, client: NodeId) -> (FrameworkId, Role) {
-        let client = self.get(client).expect("entries name places in use");
+        let client = self.get(client).expect("a referenced client is never removed");
         (client.framework_id.clone(), client.role.clone())
     }
     pub(crate) fn get_mut(&mut self, client: NodeId) -> Option<&mut Client> {
         self.places.get_mut(client.0)?.as_mut()
     }
-    /// Gives the place to a framework that has nothing there yet, when it is nobody's.
+    /// Creates the client if its slot is vacant.
     pub(crate) fn ensure(&mut self, client: NodeId, role: &Role, framework_id: &FrameworkId) {
         if self.places.len() <= client.0 {
             self.places.resize_with(client.0 + 1, || None);
@@ -81,7 +81,7 @@ impl Clients {
             self.idle.insert(client);
         }
     }
-    /// Sets the minimum of its own.
+    /// Sets the client's own minimum.
     pub(super) fn set_minimum(&mut self, client: NodeId, minimum: Option<MinAllocatable>) {
         if minimum.is_some() {
             self.with_own_minimum.insert(client);
@@ -95,13 +95,13 @@ impl Clients {
     pub(crate) fn with_own_minimum(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.with_own_minimum.iter().copied()
     }
-    /// One more agent has entries of it.
+    /// Increments the reference count.
     pub(crate) fn refer(&mut self, client: NodeId) {
         if let Some(client) = self.get_mut(client) {
             client.references += 1;
         }
     }
-    /// One agent less.
+    /// Decrements the reference count.
     pub(crate) fn unrefer(&mut self, client: NodeId) {
         if let Some(own) = self.get_mut(client) {
             own.references -= 1;
@@ -110,11 +110,11 @@ impl Clients {
             }
         }
     }
-    /// Says that its framework may have left.
+    /// Marks a client for the next sweep.
     pub(super) fn suspect(&mut self, client: NodeId) {
         self.idle.insert(client);
     }
-    /// Frees the places that are needed no more and says whose they were.
+    /// Removes and returns the clients that are unsubscribed and unreferenced.
     pub(crate) fn sweep(&mut self) -> Vec<(NodeId, FrameworkId, Role)> {
         let mut gone = Vec::new();
         for client in std::mem::take(&mut self.idle) {

@@ -1,9 +1,8 @@
-//! Offer constraints: which agents a framework wants to be offered in a role, as predicates over
-//! attributes. Parsed once by the edge; evaluated by the cycle. Must not know of roles.
+//! Offer constraints: predicates on agent attributes that restrict a framework's offers in a role.
 //!
-//! As in Mesos: groups are alternatives, all constraints of a group must hold; the first
-//! attribute of a name counts; a text predicate holds for every attribute that is no text, so
-//! that the framework decides itself.
+//! As in Mesos, an agent must satisfy all constraints of at least one group, and only the first
+//! attribute with a name counts. Text predicates accept non-text attributes, which leaves the
+//! decision to the framework.
 
 use std::fmt;
 
@@ -12,10 +11,10 @@ use resources::cluster::message::AttributeValue;
 
 use crate::allocator::types::AgentProfile;
 
-/// Largest compiled pattern in bytes; a framework cannot make the master hold more.
+/// Maximum size of a compiled pattern in bytes, which bounds a framework's memory use.
 pub const PATTERN_BYTES_MAX: usize = 64 << 10;
 
-/// Alternatives of which an agent must satisfy one.
+/// Alternative groups, of which an agent must satisfy one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Constraints(Vec<Group>);
 
@@ -25,9 +24,9 @@ pub type Group = Vec<Constraint>;
 /// One predicate over one property of an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Constraint {
-    /// Of which property.
+    /// The property to test.
     pub selector: Selector,
-    /// What must hold.
+    /// The condition on the property.
     pub predicate: Predicate,
 }
 
@@ -44,20 +43,20 @@ pub enum Selector {
     Zone,
 }
 
-/// What must hold for the property.
+/// A condition on a property.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Predicate {
-    /// It is there.
+    /// The property exists.
     Exists,
-    /// It is not there.
+    /// The property does not exist.
     NotExists,
-    /// It is there and, when a text, this one.
+    /// The property exists and, if it is text, equals this.
     TextEquals(String),
-    /// It is not there or not this text.
+    /// The property is absent, not text, or different from this.
     TextNotEquals(String),
-    /// It is there and, when a text, matched as a whole.
+    /// The property exists and, if it is text, matches in full.
     TextMatches(Pattern),
-    /// It is not there, no text, or not matched as a whole.
+    /// The property is absent, not text, or does not match in full.
     TextNotMatches(Pattern),
 }
 
@@ -68,10 +67,10 @@ pub struct Pattern {
     compiled: Regex,
 }
 
-/// Why constraints cannot be taken.
+/// The reason why constraints are invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InvalidConstraints {
-    /// A role without a group: nothing could satisfy it.
+    /// A role has no group, so no agent could match.
     NoGroup,
     /// A group without a constraint.
     EmptyGroup,
@@ -79,7 +78,7 @@ pub enum InvalidConstraints {
     Pattern {
         /// The pattern.
         source: String,
-        /// What is wrong.
+        /// The error from the regex compiler.
         reason: String,
     },
 }
@@ -97,10 +96,10 @@ impl fmt::Display for InvalidConstraints {
 impl std::error::Error for InvalidConstraints {}
 
 impl Constraints {
-    /// Takes the groups of one role.
+    /// Validates the groups of one role.
     ///
     /// # Errors
-    /// Without a group, or with an empty one.
+    /// Fails if there is no group or a group is empty.
     pub fn try_new(groups: Vec<Group>) -> Result<Self, InvalidConstraints> {
         if groups.is_empty() {
             return Err(InvalidConstraints::NoGroup);
@@ -110,7 +109,7 @@ impl Constraints {
         }
         Ok(Self(groups))
     }
-    /// Whether the agent may be offered.
+    /// Returns whether the agent satisfies the constraints.
     #[must_use]
     pub fn admit(&self, agent: &AgentProfile) -> bool {
         self.0.iter().any(|group| group.iter().all(|constraint| constraint.holds(agent)))
@@ -239,13 +238,13 @@ mod tests {
         check("none", Predicate::TextEquals(text("r1")), false);
         check("none", Predicate::TextNotEquals(text("r1")), true);
         check("rack", Predicate::TextNotEquals(text("r1")), false);
-        // What is no text passes every text predicate.
+        // A non-text attribute passes every text predicate.
         check("level", Predicate::TextEquals(text("9")), true);
         check("level", Predicate::TextNotEquals(text("2")), true);
         check("level", Predicate::TextMatches(pattern("x")), true);
         check("level", Predicate::TextNotMatches(pattern("2")), true);
         check("@hostname", Predicate::TextMatches(pattern("node-[0-9]")), true);
-        // As a whole, also with an alternative inside.
+        // The whole text must match, even if the pattern has alternatives.
         check("@hostname", Predicate::TextMatches(pattern("node")), false);
         check("@hostname", Predicate::TextMatches(pattern("node|x")), false);
         check("@hostname", Predicate::TextNotMatches(pattern("node")), true);

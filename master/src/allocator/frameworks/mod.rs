@@ -1,4 +1,7 @@
-//! What the allocator is told of frameworks. Nothing is decided here. Next: `cycle.rs`.
+//! Allocator methods that record framework changes, SUPPRESS and REVIVE.
+//!
+//! - `clients.rs`: the settings of each framework in each role
+//! - `constraints.rs`: offer constraints on agent attributes
 
 pub(super) mod clients;
 pub mod constraints;
@@ -11,7 +14,7 @@ use super::fairness::drf::NodeId;
 use super::obstacle::Obstacle;
 use super::types::{FrameworkView, Standing, UnknownRole};
 
-/// A framework.
+/// The allocator's record of a framework.
 #[derive(Debug)]
 pub(super) struct Framework {
     view: FrameworkView,
@@ -25,8 +28,8 @@ impl Framework {
 }
 
 impl Allocator {
-    /// Tells what a framework asks for; takes the place of what was told before. A new one is
-    /// inactive. A role that is suppressed no more has its refusals voided (spec §4.2).
+    /// Adds or updates a framework. A new one is inactive. Filters are cleared for roles that are
+    /// no longer suppressed.
     pub fn framework_changed(&mut self, framework_id: &FrameworkId, view: FrameworkView) {
         let standing = self.frameworks.get(framework_id).map(|framework| framework.standing);
         let standing = standing.unwrap_or(Standing::Inactive);
@@ -43,7 +46,7 @@ impl Allocator {
             self.subscribe(framework_id, role, &view);
         }
     }
-    /// Tells whether a framework is connected. Its refusals end when it goes.
+    /// Activates or deactivates a framework. A change clears its filters.
     pub fn framework_standing(&mut self, framework_id: &FrameworkId, standing: Standing) {
         let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
         if std::mem::replace(&mut framework.standing, standing) == standing {
@@ -56,17 +59,17 @@ impl Allocator {
             }
         }
     }
-    /// Forgets a framework. What is held or used by it stays counted until that ends too.
+    /// Removes a framework. Its held and used resources count until they are released.
     pub fn framework_removed(&mut self, framework_id: &FrameworkId) {
         let Some(framework) = self.frameworks.remove(framework_id) else { return };
         for role in &framework.view.roles {
             self.unsubscribe(framework_id, role);
         }
     }
-    /// Ends the suppression and the refusals of these roles, of all when there are none.
+    /// Clears the suppression and filters of these roles, or of all roles if the list is empty.
     ///
     /// # Errors
-    /// The framework lacks one of the roles: nothing happens.
+    /// Fails without effect if the framework lacks one of the roles.
     pub fn revive(
         &mut self,
         framework_id: &FrameworkId,
@@ -84,10 +87,11 @@ impl Allocator {
         }
         Ok(())
     }
-    /// Stops offers for these roles, for all when there are none. Offers that are out stay.
+    /// Stops offers for these roles, or for all roles if the list is empty. Outstanding offers stay
+    /// valid.
     ///
     /// # Errors
-    /// The framework lacks one of the roles: nothing happens.
+    /// Fails without effect if the framework lacks one of the roles.
     pub fn suppress(
         &mut self,
         framework_id: &FrameworkId,
@@ -104,7 +108,8 @@ impl Allocator {
         Ok(())
     }
 
-    /// The roles of a framework with its place in each, or with what keeps every offer from it.
+    /// Returns each role of a framework with its client node, or the obstacle that blocks all
+    /// offers in it.
     pub(super) fn interests(
         &self,
         framework_id: &FrameworkId,

@@ -1,8 +1,8 @@
-//! When absent agents are forgotten: those that have been for too long, and of the others the
-//! longest absent ones beyond a number. Whether nothing hangs on one the state decides. Ages are by
-//! wall time, which is the same under every leader: where a clock is wrong an agent is forgotten
-//! too early or too late, and nothing is lost by that. Must not touch the state. Next:
-//! `reclaiming.rs`.
+//! Garbage collection of absent agents: those past the maximum age, and the longest absent ones
+//! beyond the maximum count. The state decides whether an agent is eligible.
+//!
+//! Ages use wall time, which is comparable across leaders. A wrong clock only makes collection
+//! early or late; no data is lost.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -21,17 +21,18 @@ use crate::leader::types::event::{Action, Origin};
 use crate::state::State;
 use crate::state::command::CommandKind;
 
-/// Agents that one command forgets.
+/// Maximum number of agents removed by one command.
 const FORGOTTEN_PER_COMMAND_MAX: usize = 1_024;
 
-/// How absent agents are forgotten.
+/// Settings for the garbage collection of absent agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Forgetting {
-    /// `--registry-gc-interval`: how often it is looked.
+    /// `--registry-gc-interval`: time between collections.
     pub interval: Duration,
-    /// `--registry-max-agent-age`: absent for longer, an agent is forgotten.
+    /// `--registry-max-agent-age`: absence after which an agent is removed.
     pub age_max: Duration,
-    /// `--registry-max-agent-count`: of more absent agents the longest absent are forgotten.
+    /// `--registry-max-agent-count`: number of absent agents above which the longest absent are
+    /// removed.
     pub count_max: usize,
 }
 
@@ -42,11 +43,11 @@ impl Default for Forgetting {
     }
 }
 
-/// Looks for them now and then.
+/// Periodically proposes the removal of absent agents.
 #[derive(Debug)]
 pub(crate) struct Sweeper {
     forgetting: Forgetting,
-    /// Cluster time.
+    /// Cluster time of the next collection.
     next: Option<Timestamp>,
 }
 
@@ -55,12 +56,12 @@ impl Sweeper {
         Self { forgetting, next: None }
     }
 
-    /// A term begins: its first look is one interval away.
+    /// Resets the timer, so that a term's first collection runs after one interval.
     pub(crate) const fn take_office(&mut self) {
         self.next = None;
     }
 
-    /// Time has passed: `now` in cluster time, `wall` beside it.
+    /// Runs a collection if one is due. `now` is cluster time.
     pub(crate) fn tick(
         &mut self,
         state: &State,

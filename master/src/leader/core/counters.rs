@@ -1,5 +1,4 @@
-//! What a leader has done since its process began, as numbers: metrics read them. Nothing is
-//! decided by them. Next: `mod.rs`.
+//! Counters of the leader's activity since the process started. Only metrics read them.
 
 use std::collections::BTreeMap;
 
@@ -10,75 +9,75 @@ use crate::leader::types::scheduler::Ask;
 use crate::state::command::Change;
 use crate::state::operations::OperationState;
 
-/// How often each thing happened on this master.
+/// Counters of this master's activity as leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// What became of offers.
+    /// Offer counters for all frameworks.
     pub offers: OfferCounts,
-    /// Offers by framework, while it is known.
+    /// Offer counters per framework, dropped when the framework is removed.
     pub by_framework: BTreeMap<FrameworkId, OfferCounts>,
-    /// Agents that were admitted, or came back with news for the log.
+    /// Registrations that went through the log: new or changed agents.
     pub agents_registered: u64,
-    /// Agents that came back as they were known.
+    /// Re-registrations of unchanged agents.
     pub agents_reregistered: u64,
-    /// What became of agents.
+    /// Agent state transitions.
     pub agents: AgentCounts,
-    /// Frameworks that subscribed for the first time or again.
+    /// Framework subscriptions and resubscriptions.
     pub frameworks_subscribed: u64,
-    /// Operations by their name in Mesos.
+    /// Operation outcomes, by Mesos operation name.
     pub operations: BTreeMap<&'static str, OperationCounts>,
-    /// Tasks that came to a state, by that state.
+    /// Task transitions, by new state.
     pub tasks: BTreeMap<TaskState, u64>,
-    /// Calls of schedulers by their name in Mesos.
+    /// Scheduler calls, by Mesos call name.
     pub calls: BTreeMap<&'static str, u64>,
-    /// Statuses of tasks that agents sent.
+    /// Task status updates received from agents.
     pub status_updates: u64,
 }
 
-/// What became of agents.
+/// Counters of agent state transitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AgentCounts {
-    /// Silent for one ping timeout.
+    /// Agents marked away after one ping timeout of silence.
     pub departed: u64,
-    /// There again before they were unreachable.
+    /// Agents that reconnected before they were marked unreachable.
     pub back_in_time: u64,
-    /// There again after nobody waited for them.
+    /// Agents that reconnected after being unreachable or unregistered.
     pub returned: u64,
-    /// Away for too long.
+    /// Agents marked unreachable.
     pub unreachable: u64,
-    /// Of those, which had not come back under this leader.
+    /// Unreachable agents that never re-registered with this leader.
     pub not_recovered: u64,
-    /// Left by themselves.
+    /// Agents that unregistered themselves.
     pub unregistered: u64,
-    /// Given up by an operator.
+    /// Agents marked gone by an operator.
     pub gone: u64,
-    /// Absent for long, with nothing that hung on them.
+    /// Absent agents removed by garbage collection.
     pub forgotten: u64,
 }
 
-/// What became of offers.
+/// Counters of offer outcomes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OfferCounts {
-    /// Sent.
+    /// Offers sent to frameworks.
     pub sent: u64,
-    /// Used.
+    /// Offers accepted by frameworks.
     pub accepted: u64,
-    /// Given back.
+    /// Offers declined by frameworks.
     pub declined: u64,
-    /// Taken back.
+    /// Offers rescinded by the leader.
     pub rescinded: u64,
 }
 
-/// What became of operations.
+/// Counters of operation outcomes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OperationCounts {
-    /// Durable on their agents.
+    /// Operations that their agent made durable.
     pub finished: u64,
-    /// Not done by their agents.
+    /// Operations that failed on their agent.
     pub failed: u64,
-    /// Never to be done: their agents are gone.
+    /// Operations abandoned because their agent was marked gone.
     pub gone: u64,
-    /// Refused by the leader's state or by the log.
+    /// Operations rejected by validation against the state.
     pub refused: u64,
 }
 
@@ -160,7 +159,7 @@ impl Counts {
 }
 
 impl Ask {
-    /// Mesos' name of the call.
+    /// Returns the Mesos name of the call.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {

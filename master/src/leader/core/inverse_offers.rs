@@ -1,6 +1,5 @@
-//! Inverse offers: who runs something on machines that will be out of service is asked to leave
-//! them (spec §4.4). Soft, like offers: the answers are what an operator sees in the status of
-//! the maintenance, and have no other effect. Next: `scheduling.rs`.
+//! Inverse offers, which ask frameworks to vacate machines scheduled for maintenance. They are soft
+//! state; responses appear in the maintenance status and have no other effect.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -20,34 +19,35 @@ use crate::leader::types::event::Action;
 use crate::leader::types::scheduler::{InverseAnswer, InverseOffer, SchedulerEvent};
 use crate::state::{Agent, State};
 
-/// All inverse offers of the term.
+/// The inverse offers of the current term.
 #[derive(Debug, Default)]
 pub(crate) struct Inverse {
-    /// Agents whose machines are scheduled; none when that has to be looked up again.
+    /// Cache of the agents with scheduled maintenance; `None` if it is invalid.
     agents: Option<Vec<AgentId>>,
     out: BTreeMap<(AgentId, FrameworkId), Outstanding>,
     answers: BTreeMap<(AgentId, FrameworkId), InverseAnswer>,
-    /// Who is not asked again before then.
+    /// Time before which a framework gets no new inverse offer for an agent.
     refused: BTreeMap<(AgentId, FrameworkId), Timestamp>,
 }
 
 #[derive(Debug)]
 struct Outstanding {
     offer_id: OfferId,
-    /// Through which stream it went out: with that it ends.
+    /// The stream that carried the offer. The offer expires with that stream.
     stream_id: StreamId,
 }
 
 impl Inverse {
-    /// Agents came, or say other things of themselves.
+    /// Invalidates the agent cache after agents registered or changed.
     pub(super) fn agents_moved(&mut self) {
         self.agents = None;
     }
-    /// What frameworks said, by agent.
+    /// Returns the frameworks' responses, ordered by agent.
     pub(crate) fn answers(&self) -> Vec<InverseAnswer> {
         self.answers.values().cloned().collect()
     }
-    /// What was asked about these agents is void, with the answers. Gives what is still out.
+    /// Drops the inverse offers and responses for these agents. Returns the offers that were
+    /// outstanding.
     fn void(&mut self, agents: &[AgentId]) -> Vec<(FrameworkId, OfferId)> {
         self.agents = None;
         let agents: BTreeSet<&AgentId> = agents.iter().collect();
@@ -61,7 +61,7 @@ impl Inverse {
 }
 
 impl Core {
-    /// Machines are scheduled otherwise, or down: what was asked about their agents is void.
+    /// Rescinds the inverse offers for agents whose maintenance schedule or mode changed.
     pub(super) fn void_inverse(&mut self, agents: &[AgentId]) -> Vec<Action> {
         let void = self.inverse.void(agents);
         let said = void.into_iter().filter_map(|(framework_id, offer_id)| {
@@ -71,7 +71,8 @@ impl Core {
         said.collect()
     }
 
-    /// Asks whoever runs something on machines that drain, once, and again when it is time.
+    /// Sends inverse offers to frameworks that use draining machines, unless one is outstanding or
+    /// filtered.
     pub(super) fn make_inverse_offers(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
         if state.maintenance().draining().next().is_none() {
             return Vec::new();
@@ -112,8 +113,8 @@ impl Core {
         actions
     }
 
-    /// Takes back what nobody has to answer: the framework runs nothing there any more. What
-    /// went out through a stream that is over is forgotten.
+    /// Rescinds inverse offers for agents that the framework no longer uses, and drops those whose
+    /// stream has closed.
     fn withdraw_inverse(&mut self, state: &State) -> Vec<Action> {
         let mut actions = Vec::new();
         let Self { inverse, frameworks, .. } = self;
@@ -133,8 +134,8 @@ impl Core {
         actions
     }
 
-    /// ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS. Ids that are unknown or another's are
-    /// ignored. The framework is not asked again for a while.
+    /// Handles ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS and installs a filter. Ids that are
+    /// unknown or belong to another framework are ignored.
     pub(super) fn answer_inverse(
         &mut self,
         framework_id: &FrameworkId,
@@ -158,7 +159,7 @@ impl Core {
     }
 }
 
-/// The frameworks that use something of an agent.
+/// Returns the frameworks that use resources on an agent.
 fn users(agent: &Agent) -> BTreeSet<FrameworkId> {
     agent.used_by.keys().map(|(framework_id, _)| framework_id.clone()).collect()
 }

@@ -1,6 +1,18 @@
-//! The leader's decisions: a function from (state, event, time) to actions. What has to outlive
-//! the leader it proposes; all that it keeps is soft and ends with the term. Must not know
-//! channels, tasks of a runtime, or consensus. Next: `decided.rs`.
+//! The leader's decisions, as a pure function from state, event and time to actions.
+//!
+//! The core holds only soft state, which is discarded when the term ends. It proposes everything
+//! that must outlive the leader. It uses no channels, async tasks, clocks or Raft types, so golden
+//! scripts can drive it directly.
+//!
+//! - `handlers/`: one handler per kind of event
+//! - `sessions/`: agent registration, pings, orders and reports
+//! - `liveness/`: detection of away and unreachable agents
+//! - `frameworks/`: scheduler streams and failover timeouts
+//! - `offers/`, `inverse_offers.rs`: outstanding offers and inverse offers
+//! - `tasks.rs`, `status_retries.rs`: task status updates and retries of operation statuses
+//! - `agent_gc.rs`, `reclaimer.rs`: periodic cleanup of agents and resources
+//! - `order_batches.rs`: splits orders into messages
+//! - `counters.rs`: counters for metrics
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -50,29 +62,29 @@ use super::types::scheduler::{InverseAnswer, Offer, SchedulerEvent};
 use crate::state::State;
 use crate::state::command::{CommandKind, Notice};
 
-/// When a caller beyond a limit shall come again.
+/// Retry delay suggested to a caller that hits a limit.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// What does not change while a master runs.
+/// Settings that are fixed for the life of the process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// How agents are pinged.
+    /// Agent ping settings.
     pub pings: Pings,
-    /// How resources are allocated.
+    /// Allocator settings.
     pub allocator: crate::allocator::Settings,
-    /// Time after which an unused offer is taken back; none for never.
+    /// Age at which an unused offer is rescinded; `None` disables the timeout.
     pub offer_timeout: Option<Duration>,
-    /// Least time that frameworks, and all that agents, get to come back to a new leader.
+    /// Time for agents to re-register with a new leader, and the minimum time for frameworks.
     pub agent_reregister_timeout: Duration,
-    /// Weights for a cluster that was never given any.
+    /// Initial role weights, used only if the cluster has none.
     pub weights: BTreeMap<Role, Weight>,
-    /// How agents are marked unreachable.
+    /// Limits on marking agents unreachable.
     pub removal: Removal,
-    /// How absent agents are forgotten.
+    /// Garbage collection of absent agents.
     pub forgetting: Forgetting,
 }
 
-/// The leader's soft state. Outside of a term it only refuses.
+/// The leader's soft state. Outside a term, it rejects all requests.
 #[derive(Debug)]
 pub struct Core {
     office: Option<Office>,
@@ -80,7 +92,7 @@ pub struct Core {
     pub(super) liveness: Liveness,
     sweeper: Sweeper,
     reclaimer: Reclaimer,
-    /// Agents that leave, until all that they said is in the log.
+    /// Agents that asked to unregister, kept until all their reports are in the log.
     pub(super) leaving: BTreeMap<AgentId, SessionId>,
     pub(super) frameworks: Frameworks,
     pub(super) offers: Offers,
@@ -91,31 +103,31 @@ pub struct Core {
     pub(super) waiters: BTreeMap<OperationId, Vec<WaiterId>>,
     pub(super) counts: Counts,
     pub(super) inverse: Inverse,
-    /// For a cluster that was never given any.
+    /// Initial role weights, used only if the cluster has none.
     pub(super) weights: BTreeMap<Role, Weight>,
 }
 
-/// Whether operators' calls were proposed: what agents report goes into the log with them, so
-/// that a busy leader writes no entry for reports alone.
+/// Tracks recent operator calls, so that agent reports can share their log entries. A busy leader
+/// then writes no entries that contain only reports.
 #[derive(Debug, Default)]
 pub(super) struct Company {
-    /// Since the inbox was drained last.
+    /// A call was proposed since the inbox was last drained.
     pub(super) is_here: bool,
-    /// Since the last tick.
+    /// A call was proposed since the last tick.
     pub(super) is_near: bool,
 }
 
-/// The term that this master serves.
+/// The term in which this master leads.
 #[derive(Debug)]
 struct Office {
     term: Term,
-    /// Cluster time and wall time of its beginning.
+    /// Cluster time and wall time at the start of the term.
     clock: Timestamp,
     wall: Timestamp,
 }
 
-/// The first leader of a cluster that was restored ends what came before: by wall time, because
-/// the same backup may be restored twice.
+/// Proposes a new incarnation if the cluster was restored. The number derives from wall time
+/// because the same backup may be restored twice.
 fn begin_anew(state: &State, wall: Timestamp) -> Option<Action> {
     let by_time = wall.since(Timestamp::default()).as_secs();
     let next = state.incarnation().0.saturating_add(1).max(by_time);
@@ -125,7 +137,7 @@ fn begin_anew(state: &State, wall: Timestamp) -> Option<Action> {
 }
 
 impl Core {
-    /// A master that does not lead.
+    /// Creates the core of a master that is not yet the leader.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self {
@@ -152,54 +164,54 @@ impl Core {
         }
     }
 
-    /// The term that this master serves, if it leads.
+    /// Returns the current term if this master is the leader.
     #[must_use]
     pub fn term(&self) -> Option<Term> {
         self.office.as_ref().map(|office| office.term)
     }
-    /// Live sessions by agent, and who came back under this leader.
+    /// Returns the live sessions and the agents that re-registered with this leader.
     #[must_use]
     pub fn session_views(&self) -> SessionViews {
         self.sessions.views()
     }
-    /// Moves with every change of [`Core::session_views`].
+    /// Returns a counter that increases whenever [`Core::session_views`] changes.
     #[must_use]
     pub const fn sessions_revision(&self) -> u64 {
         self.sessions.revision()
     }
-    /// Outstanding offers by id.
+    /// Looks up outstanding offers by id.
     #[must_use]
     pub fn find_offers(&self, ids: &[OfferId]) -> Vec<Option<Offer>> {
         self.offers.find(ids)
     }
-    /// All outstanding offers, oldest first.
+    /// Returns all outstanding offers, oldest first.
     #[must_use]
     pub fn outstanding_offers(&self) -> Vec<Offer> {
         self.offers.all()
     }
-    /// What frameworks said to inverse offers.
+    /// Returns the frameworks' responses to inverse offers.
     #[must_use]
     pub fn inverse_answers(&self) -> Vec<InverseAnswer> {
         self.inverse.answers()
     }
-    /// What was done since this process began.
+    /// Returns the counters accumulated since the process started.
     #[must_use]
     pub const fn counts(&self) -> &Counts {
         &self.counts
     }
-    /// Whether a new leader still takes in what it will allocate: it wants the next event soon.
+    /// Returns whether a new leader is still rebuilding its allocator and needs another step soon.
     #[must_use]
     pub fn is_rebuilding(&self) -> bool {
         self.offers.is_rebuilding()
     }
 
-    /// Wall time, for statuses that the leader makes itself.
+    /// Converts cluster time to wall time, for statuses that the leader generates.
     pub(super) fn wall(&self, now: Timestamp) -> Timestamp {
         let office = self.office.as_ref();
         office.map_or(now, |office| office.wall + now.since(office.clock))
     }
 
-    /// Takes one event and says what to do about it.
+    /// Handles one event and returns the actions to execute, in order.
     pub fn step(&mut self, state: &State, event: Event, now: Timestamp) -> Vec<Action> {
         let by_log = matches!(&event, Event::Decided { origin: Origin::Session(_), .. });
         let mut actions = self.take(state, event, now);
@@ -273,13 +285,15 @@ impl Core {
         if state.cluster_id().is_none() {
             actions.push(Action::Propose(Origin::Nobody, Proposal::FormCluster));
         }
+        // Agents of a restored cluster cannot register until the new incarnation is applied.
         actions.extend(begin_anew(state, wall));
         actions.push(Action::Propose(Origin::Nobody, Proposal::TakeOffice));
         actions.extend(self.first_weights(state));
         actions
     }
 
-    /// All masters know more than is in force. Repeated until it is applied, which does no harm.
+    /// Proposes the feature level that all masters support. The proposal is idempotent and is
+    /// repeated until it is applied.
     fn raise_level(&self, state: &State, level: u32) -> Vec<Action> {
         if self.office.is_none() || level <= state.level() {
             return Vec::new();
@@ -289,8 +303,7 @@ impl Core {
         vec![Action::Propose(Origin::Nobody, proposal)]
     }
 
-    /// Everything soft ends with the term. Proposals in flight are answered when their outcome
-    /// is known.
+    /// Discards all soft state. Proposals in flight are answered once their outcome is known.
     fn lose_office(&mut self) -> Vec<Action> {
         self.office = None;
         let mut actions = self.sessions.close_all();
@@ -310,7 +323,8 @@ impl Core {
         actions
     }
 
-    /// Nobody must take orders or offers for granted from a leader that may be deposed.
+    /// Closes all sessions and streams: this leader may have been deposed, so agents and frameworks
+    /// must not rely on its orders or offers.
     fn quorum_lost(&mut self) -> Vec<Action> {
         let mut actions = self.sessions.close_all();
         self.liveness.quorum_lost();
@@ -339,8 +353,9 @@ impl Core {
         actions
     }
 
-    /// With company, or when none is near. No report waits past a tick, and none that somebody
-    /// waits for.
+    /// Returns whether to flush reports now: together with operator calls, or at once if there was
+    /// no call since the last tick. A report is never delayed past a tick, or while a caller waits
+    /// for it.
     fn reports_may_go(&mut self) -> bool {
         let has_company = std::mem::take(&mut self.company.is_here);
         let is_wanted = !self.waiters.is_empty() || !self.leaving.is_empty();
@@ -396,7 +411,7 @@ impl Core {
         actions
     }
 
-    /// Offers were taken back: their frameworks hear of it.
+    /// Notifies frameworks of rescinded offers.
     pub(super) fn rescinded(&mut self, offers: Vec<Offer>) -> Vec<Action> {
         let mut actions = Vec::with_capacity(offers.len());
         for offer in offers {
@@ -409,7 +424,8 @@ impl Core {
         actions
     }
 
-    /// Tells a framework, if it is there. What it has to acknowledge is kept until it has.
+    /// Sends a notice to a framework if it is connected. A status that needs an acknowledgement is
+    /// kept until it is acknowledged.
     pub(super) fn tell(
         &mut self,
         framework_id: &FrameworkId,

@@ -1,5 +1,4 @@
-//! Orders cut into messages that stay far below what a stream takes at once. Must not know
-//! sessions. Next: `propose.rs`.
+//! Splits orders into messages that stay well below the size limit of an agent stream.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -12,12 +11,12 @@ use resources::cluster::message::{MasterMessage, Order};
 use resources::operation::Operation;
 use resources::resource::Resource;
 
-/// Orders in one message, at most.
+/// Maximum number of orders per message.
 const ORDERS_PER_MESSAGE_MAX: usize = 64;
-/// Estimated bytes of the orders in one message, at most; one order may be larger.
+/// Maximum estimated size of one message. A single order may exceed it.
 const ORDERS_BYTES_MAX: usize = 512 << 10;
 
-/// The orders in as few messages as fit.
+/// Packs the orders into as few messages as the limits allow.
 pub(super) fn in_messages(orders: Vec<Order>) -> impl Iterator<Item = MasterMessage> {
     let mut rest = orders.into_iter().peekable();
     std::iter::from_fn(move || {
@@ -34,7 +33,7 @@ pub(super) fn in_messages(orders: Vec<Order>) -> impl Iterator<Item = MasterMess
     })
 }
 
-/// Rough size of an operation on the wire.
+/// Estimates the encoded size of an operation, in bytes.
 fn weight(operation: &Operation) -> usize {
     let all = |resources: &[Resource]| resources.iter().map(resource_weight).sum::<usize>();
     match operation {

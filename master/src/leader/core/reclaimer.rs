@@ -18,27 +18,27 @@ use crate::leader::types::event::{Action, Origin, Proposal};
 use crate::state::command::Standing;
 use crate::state::{Agent, State};
 
-/// How often it is looked while nothing goes on: a look passes by every agent.
+/// Time between scans while nothing is due. Each scan visits every agent.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A look ends once it has found so much to do: calls wait while that is applied.
+/// A scan stops after it finds this much work, because calls wait while it is applied.
 const STEPS_MAX: usize = 1_024;
 /// How long an agent may take to confirm the end of a process before it is asked to register again.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Looks for it now and then.
+/// Periodically scans the agents for resources to reclaim.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaimer {
-    /// Cluster time of the next look; none for the next tick.
+    /// Cluster time of the next scan; `None` means the next tick.
     next: Option<Timestamp>,
 }
 
 impl Reclaimer {
-    /// A term begins.
+    /// Schedules a scan for the first tick of the term.
     pub(crate) const fn take_office(&mut self) {
         self.next = None;
     }
 
-    /// Time has passed.
+    /// Runs a scan if one is due.
     pub(crate) fn tick(
         &mut self,
         state: &State,
@@ -70,9 +70,9 @@ impl Reclaimer {
     }
 }
 
-/// Whether an agent should register again, which lists all its processes. An agent reports no end
-/// for a framework that it was told to forget, and older ones can drop an executor's exit. The
-/// wait doubles with each registration, because a grace period may be long.
+/// Returns whether an agent should re-register, which lists all its processes. An agent reports no
+/// exit for a framework that it was told to forget, and older agents can drop an executor's exit.
+/// The wait doubles with each registration because a grace period may be long.
 fn is_overdue(agent: &Agent, sessions: &Sessions, now: Timestamp) -> bool {
     let Some(asked_at) = agent.stopping_since() else { return false };
     let views = sessions.views();
@@ -81,8 +81,9 @@ fn is_overdue(agent: &Agent, sessions: &Sessions, now: Timestamp) -> bool {
     now.since(known_at) >= CONFIRMATION_TIMEOUT.max(known_at.since(asked_at))
 }
 
-/// An agent that is away keeps its trash until it is back. A volume that is unavailable stays in
-/// it: its data may be elsewhere, and only an operator gives that up.
+/// Proposes to destroy an agent's expired trash. A disconnected agent keeps its trash until it
+/// returns. An unavailable volume stays: its data may be elsewhere, and only an operator may
+/// discard it.
 fn trash(agent: &Agent, sessions: &Sessions, now: Timestamp) -> impl Iterator<Item = Proposal> {
     let is_there = || {
         agent.is_counted()

@@ -1,6 +1,5 @@
-//! Final statuses of operations that wait for their framework's acknowledgement: said again
-//! after ten seconds, and each time after twice as long, up to ten minutes (spec §4.6). What is
-//! said stands in the state; here is only when. Next: `answers.rs`.
+//! Retry timers for terminal operation statuses that a framework has not acknowledged. The statuses
+//! themselves are in the replicated state; the delay doubles from 10 seconds up to 10 minutes.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -15,12 +14,12 @@ use std::time::Duration;
 use resources::types::id::{FrameworkId, OperationId};
 use resources::types::time::Timestamp;
 
-/// Wait before the first repeat.
+/// Delay before the first retry.
 const FIRST: Duration = Duration::from_secs(10);
-/// Longest wait.
+/// Maximum delay between retries.
 const LONGEST: Duration = Duration::from_secs(600);
 
-/// When what is said again. Only of frameworks that are there.
+/// Retry timers of connected frameworks.
 #[derive(Debug, Default)]
 pub(crate) struct Repeats {
     waits: BTreeMap<FrameworkId, BTreeMap<OperationId, Wait>>,
@@ -34,7 +33,7 @@ struct Wait {
 }
 
 impl Repeats {
-    /// It was said just now.
+    /// Records that a status was sent and schedules its next retry.
     pub(crate) fn said(
         &mut self,
         framework_id: &FrameworkId,
@@ -51,19 +50,19 @@ impl Repeats {
         }
         self.due.insert((wait.until, framework_id.clone(), own_id.clone()));
     }
-    /// What is to be said again now.
+    /// Returns the statuses that are due for a retry.
     pub(super) fn due(&self, now: Timestamp) -> Vec<(FrameworkId, OperationId)> {
         let due = self.due.iter().take_while(|(until, ..)| *until <= now);
         due.map(|(_, framework_id, own_id)| (framework_id.clone(), own_id.clone())).collect()
     }
-    /// It is about to be said again: it is due no longer, and how long it waited is kept.
+    /// Removes a queued retry from the due set but keeps its delay for the next backoff step.
     pub(super) fn taken(&mut self, framework_id: &FrameworkId, own_id: &OperationId) {
         let own = self.waits.get(framework_id).and_then(|own| own.get(own_id));
         if let Some(wait) = own {
             self.due.remove(&(wait.until, framework_id.clone(), own_id.clone()));
         }
     }
-    /// It needs no repeat any more.
+    /// Cancels the retries of one status.
     pub(super) fn over(&mut self, framework_id: &FrameworkId, own_id: &OperationId) {
         let Some(own) = self.waits.get_mut(framework_id) else { return };
         if let Some(wait) = own.remove(own_id) {
@@ -73,7 +72,7 @@ impl Repeats {
             self.waits.remove(framework_id);
         }
     }
-    /// The framework is there no more, or anew: its waits begin again.
+    /// Drops a framework's timers when it disconnects or resubscribes, which resets the backoff.
     pub(super) fn forget(&mut self, framework_id: &FrameworkId) {
         for (own_id, wait) in self.waits.remove(framework_id).unwrap_or_default() {
             self.due.remove(&(wait.until, framework_id.clone(), own_id));

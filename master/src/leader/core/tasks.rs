@@ -1,7 +1,6 @@
-//! What agents say of tasks and executors, on its way: into the log where it changes something,
-//! straight to the framework where not. What a framework has not acknowledged is kept, and said
-//! again when it is back. Soft: agents say it all again to the next leader. Must not know
-//! sessions or streams. Next: `feedback.rs`.
+//! Routes task status updates and executor exits from agents: through the log if they change the
+//! state, otherwise directly to the framework. Unacknowledged statuses are kept and resent when the
+//! framework resubscribes. This is soft state, because agents resend everything to the next leader.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -22,37 +21,37 @@ use crate::leader::types::event::{Action, Origin};
 use crate::state::State;
 use crate::state::command::CommandKind;
 
-/// Agents of which something may be proposed and not decided. What comes meanwhile from one that
-/// waits for its turn goes with it, in one command.
+/// Maximum number of agents with a proposal in flight. Updates from an agent that has to wait are
+/// merged into one command.
 const PROPOSED_MAX: usize = 4_096;
-/// Updates in one command, at most.
+/// Maximum number of updates per command.
 const UPDATES_PER_COMMAND_MAX: usize = 512;
-/// Bytes of data in one command, about: a command takes up to 1 MiB.
+/// Approximate limit on the payload bytes per command. The hard limit for a command is 1 MiB.
 const COMMAND_BYTES_MAX: usize = 256 << 10;
 
-/// All that is on its way.
+/// Status updates that are not yet in the log or not yet acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
     reports: BTreeMap<AgentId, Report>,
-    /// Agents of which something is to be proposed with the next batch.
+    /// Agents with updates to propose in the next batch.
     waiting: BTreeSet<AgentId>,
-    /// Agents whose proposal was lost: the next comes after a tick.
+    /// Agents whose proposal was lost. They are retried after the next tick.
     lost: BTreeSet<AgentId>,
-    /// Agents of which something is proposed and not decided.
+    /// Number of agents with a proposal in flight.
     proposed: usize,
-    /// The last status of each task that its framework has not acknowledged.
+    /// The latest unacknowledged status of each task.
     unacknowledged: BTreeMap<FrameworkId, BTreeMap<TaskId, TaskStatus>>,
 }
 
-/// What an agent said and the state does not hold yet. Kept until it does: a proposal may get
-/// lost, and executors' ends are said once.
+/// An agent's updates that are not yet applied. They are kept until they are, because a proposal
+/// may be lost and executor exits are reported only once.
 #[derive(Debug, Default)]
 struct Report {
     updates: VecDeque<StatusUpdate>,
     /// The keys of `updates`.
     queued: BTreeSet<UpdateKey>,
     exited: Vec<ExecutorExit>,
-    /// So many of each are proposed and not decided.
+    /// Number of updates and exits in the proposal in flight.
     proposed: Option<(usize, usize)>,
 }
 
@@ -64,18 +63,18 @@ fn key(update: &StatusUpdate) -> UpdateKey {
     (framework_id.clone(), status.task_id.clone(), status.uuid, status.at, [status.state, *latest])
 }
 
-/// Where a status goes.
+/// The destination of a status update.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// Into the log: it changes where the task stands.
+    /// Propose it, because it changes the task.
     Log,
-    /// Straight to the framework, which is told by the log alone what changed.
+    /// Forward it to the framework, because it changes nothing.
     Forward,
-    /// Nowhere; the agent is told what to do about it.
+    /// Drop it and send these instructions to the agent.
     Nowhere(Vec<Instruction>),
 }
 
-/// Where a status goes.
+/// Chooses the destination of a status update.
 pub(super) fn way(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> Way {
     let StatusUpdate { framework_id, status, latest } = update;
     let task = state.task(framework_id, &status.task_id).filter(|task| task.agent_id == *agent_id);
@@ -92,8 +91,9 @@ pub(super) fn way(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> W
     if changes { Way::Log } else { Way::Forward }
 }
 
-/// A word on a task that is not on record: its end was acknowledged, or its framework is gone.
-/// The agent may forget the word, and must end what still runs.
+/// Returns the instructions for an update about an unknown task, whose terminal status was
+/// acknowledged or whose framework was removed. The agent may drop the update and must kill
+/// whatever still runs.
 fn about_stranger(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Instruction> {
     if !state.defers_release() && state.framework(&update.framework_id).is_none() {
         return vec![Instruction::ShutDownFramework(update.framework_id.clone())];
@@ -102,7 +102,7 @@ fn about_stranger(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> V
 }
 
 impl Tasks {
-    /// A status that the log must have. What waits already is not taken twice.
+    /// Queues an update for the log, unless it is a retransmission of a queued one.
     pub(crate) fn report(&mut self, agent_id: &AgentId, update: StatusUpdate) {
         let report = self.reports.entry(agent_id.clone()).or_default();
         if report.queued.insert(key(&update)) {
@@ -110,16 +110,16 @@ impl Tasks {
         }
         self.wait(agent_id);
     }
-    /// Executors that ended.
+    /// Queues executor exits for the log.
     pub(super) fn exited(&mut self, agent_id: &AgentId, exited: Vec<ExecutorExit>) {
         self.reports.entry(agent_id.clone()).or_default().exited.extend(exited);
         self.wait(agent_id);
     }
-    /// Whether something that an agent said is not in the log yet.
+    /// Returns whether the agent has updates that are not yet applied.
     pub(super) fn is_reporting(&self, agent_id: &AgentId) -> bool {
         self.reports.contains_key(agent_id)
     }
-    /// One command for each agent of which something waits, as many as may be under way.
+    /// Proposes one command per waiting agent, up to the in-flight limit.
     pub(super) fn flush(&mut self) -> Vec<Action> {
         let mut actions = Vec::new();
         while self.proposed < PROPOSED_MAX
@@ -131,7 +131,7 @@ impl Tasks {
         }
         actions
     }
-    /// What was proposed of an agent is in the state, or never will be.
+    /// Drops the updates of an agent's proposal, which was applied or rejected.
     pub(crate) fn decided(&mut self, agent_id: &AgentId) {
         let Some(report) = self.reports.get_mut(agent_id) else { return };
         let Some((updates, exited)) = report.proposed.take() else { return };
@@ -146,7 +146,7 @@ impl Tasks {
             self.wait(agent_id);
         }
     }
-    /// The proposal was lost. Nobody else knows of it.
+    /// Keeps the updates of a lost proposal for a retry, since the agent may not resend them.
     pub(crate) fn undecided(&mut self, agent_id: &AgentId) {
         let Some(report) = self.reports.get_mut(agent_id) else { return };
         if report.proposed.take().is_some() {
@@ -155,11 +155,11 @@ impl Tasks {
         self.waiting.remove(agent_id);
         self.lost.insert(agent_id.clone());
     }
-    /// Time has passed: what was lost is proposed again.
+    /// Requeues the agents whose proposals were lost. Runs on each tick.
     pub(crate) fn retry(&mut self) {
         self.waiting.append(&mut self.lost);
     }
-    /// Something waits, unless it has to wait for a decision or the next tick first.
+    /// Marks an agent for the next batch, unless it has a proposal in flight or waits for a retry.
     fn wait(&mut self, agent_id: &AgentId) {
         let is_proposed = self.reports.get(agent_id).is_some_and(|r| r.proposed.is_some());
         if !is_proposed && !self.lost.contains(agent_id) {
@@ -167,14 +167,14 @@ impl Tasks {
         }
     }
 
-    /// A status that its framework has to acknowledge.
+    /// Stores a status until its framework acknowledges it.
     pub(super) fn remember(&mut self, framework_id: &FrameworkId, status: &TaskStatus) {
         if status.uuid.is_some() {
             let own = self.unacknowledged.entry(framework_id.clone()).or_default();
             own.insert(status.task_id.clone(), status.clone());
         }
     }
-    /// And has.
+    /// Drops a stored status that the framework acknowledged.
     pub(crate) fn acknowledged(
         &mut self,
         framework_id: &FrameworkId,
@@ -189,7 +189,7 @@ impl Tasks {
             self.unacknowledged.remove(framework_id);
         }
     }
-    /// The status of a task that was not acknowledged.
+    /// Returns a task's unacknowledged status.
     pub(super) fn unacknowledged(
         &self,
         framework_id: &FrameworkId,
@@ -197,7 +197,7 @@ impl Tasks {
     ) -> Option<&TaskStatus> {
         self.unacknowledged.get(framework_id)?.get(task_id)
     }
-    /// The tasks of a framework that it has not acknowledged a status of.
+    /// Returns the framework's tasks that have an unacknowledged status.
     pub(super) fn unheard(&self, framework_id: &FrameworkId) -> impl Iterator<Item = &TaskId> {
         self.unacknowledged.get(framework_id).into_iter().flat_map(BTreeMap::keys)
     }
@@ -225,7 +225,7 @@ impl Report {
         if updates.is_empty() {
             updates.extend(self.updates.front().cloned());
         }
-        // An executor's end comes after the last words on its tasks.
+        // An executor's exit must follow the last updates of its tasks.
         let is_all = updates.len() == self.updates.len();
         let room = if is_all { UPDATES_PER_COMMAND_MAX } else { 0 };
         let exited: Vec<ExecutorExit> = self.exited.iter().take(room).cloned().collect();

@@ -1,5 +1,4 @@
-//! What happened, as the edges read it off the history of this replica: in pieces, so that the
-//! apply lock is held for a moment only. Next: `mod.rs`.
+//! Reads this replica's event history in pages, so that the apply lock is held only briefly.
 
 use std::sync::Arc;
 
@@ -10,10 +9,10 @@ use crate::history::{Event, Forgotten, Place, Record};
 use crate::state::operations::OperationRecord;
 use crate::state::{Frozen, State};
 
-/// Events in one piece.
+/// Maximum number of events per page.
 const PIECE_EVENTS_MAX: usize = 1024;
 
-/// An event, and the operation that it names.
+/// An event with the operation that it refers to.
 #[derive(Debug, Clone)]
 pub(crate) struct Happening {
     pub(crate) record: Record,
@@ -26,21 +25,21 @@ impl Happening {
     }
 }
 
-/// A piece of the history.
+/// A page of the event history.
 #[derive(Debug, Clone)]
 pub(crate) struct Piece {
     pub(crate) happenings: Vec<Happening>,
-    /// Everything up to here is in it, or was before it.
+    /// The cursor from which to read the next page.
     pub(crate) upto: Place,
-    /// The earliest place that one can still go on from.
+    /// The earliest cursor that is still valid.
     pub(crate) since: Place,
 }
 
 impl Handle {
-    /// What happened behind a place, or from the beginning of what is kept.
+    /// Returns the events after a cursor, or from the oldest retained event.
     ///
     /// # Errors
-    /// When not all of it is kept.
+    /// Fails if some of those events are no longer retained.
     pub(crate) fn happened_after(&self, place: Option<Place>) -> Result<Piece, Forgotten> {
         self.shared.node.read_at(|applied, replica| {
             let (state, history) = (replica.state(), replica.history());
@@ -54,7 +53,7 @@ impl Handle {
         })
     }
 
-    /// What happened last, oldest first.
+    /// Returns the most recent events, oldest first.
     pub(crate) fn happened_last(&self, count: usize) -> Vec<Happening> {
         self.shared.node.read_at(|_, replica| {
             let records = replica.history().last(count);
@@ -62,17 +61,17 @@ impl Handle {
         })
     }
 
-    /// The last applied entry, and the earliest place that one can go on from.
+    /// Returns the last applied index and the earliest valid cursor.
     pub(crate) fn reach_of_history(&self) -> (LogIndex, Option<Place>) {
         self.shared.node.read_at(|applied, replica| (applied, replica.history().since()))
     }
 
-    /// Waits until an entry behind this one is applied.
+    /// Waits until an entry after `index` is applied.
     pub(crate) async fn applied_after(&self, index: LogIndex) {
         self.shared.node.applied_after(index).await;
     }
 
-    /// The state as it is here.
+    /// Returns a snapshot of the local state.
     pub(crate) fn image(&self) -> Frozen {
         self.shared.node.freeze().1
     }

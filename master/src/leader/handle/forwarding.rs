@@ -1,4 +1,4 @@
-//! The way of a follower's commands to the leader. Must not know what they say. Next: `steward.rs`.
+//! Forwards a follower's own commands to the leader.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +8,7 @@ use crate::leader::types::request::Administration;
 use crate::state::command::{Command, CommandKind};
 
 impl Handle {
-    /// Has a command of this master's own proposed here, or hands it to whoever leads.
+    /// Proposes a command if this master is the leader, and otherwise relays it to the leader.
     pub(crate) async fn propose_or_relay(&self, kind: CommandKind) -> io::Result<()> {
         let own = Administration::own(kind);
         if matches!(*self.shared.node.leadership().borrow(), raft::Leadership::Leading { .. }) {
@@ -20,7 +20,7 @@ impl Handle {
         self.shared.node.relay(&command).await
     }
 
-    /// What other masters have handed in since the last call.
+    /// Takes the commands that other masters relayed since the last call.
     pub(crate) fn take_relayed(&self) -> impl Iterator<Item = CommandKind> {
         self.shared.node.take_relayed().into_iter().map(|command| command.kind)
     }

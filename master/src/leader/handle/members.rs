@@ -1,5 +1,5 @@
-//! The members of the cluster, as the edges ask for them: who they are, and one change at a time.
-//! Must not judge a change: that is `raft`'s. Next: `handle.rs`.
+//! Exposes cluster membership, ACLs, the audit log and backups to the API layer. The `raft` crate
+//! validates membership changes.
 
 use std::io;
 
@@ -13,36 +13,35 @@ use crate::machine::Replica;
 use crate::state::command::{Command, Response};
 
 impl Handle {
-    /// All members, by the membership that this master knows.
+    /// Returns the members known to this master.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         self.node().membership()
     }
 
-    /// Carries a change out and returns when it is complete. Repeating one does no harm.
+    /// Executes a membership change and waits for it to complete. The call is idempotent.
     ///
     /// # Errors
-    /// [`MembershipError`]: what stands in the way, with numbers.
+    /// Returns a [`MembershipError`] that says why the change is not possible.
     pub async fn change_members(&self, change: &MemberChange) -> Result<(), MembershipError> {
-        tracing::info!(%change, "the members are to change");
+        tracing::info!(%change, "starting membership change");
         let changed = self.node().change_members(change).await;
         match &changed {
-            Ok(()) => tracing::info!(%change, "the members have changed"),
-            Err(error) => tracing::info!(%change, %error, "the members stay as they are"),
+            Ok(()) => tracing::info!(%change, "membership changed"),
+            Err(error) => tracing::info!(%change, %error, "membership change failed"),
         }
         changed
     }
 
-    /// Judges a change, and changes nothing.
+    /// Validates a membership change without executing it.
     ///
     /// # Errors
-    /// What the change itself would meet.
+    /// Returns the error that the change would fail with.
     pub async fn try_members(&self, change: &MemberChange) -> Result<(), MembershipError> {
         self.node().try_members(change).await
     }
 
-    /// The access control lists that the cluster holds, as this master applies them; ends when a
-    /// snapshot replaces its state.
+    /// Subscribes to the replicated ACLs. The channel closes when a snapshot replaces the state.
     #[must_use]
     pub fn acls(&self) -> watch::Receiver<Option<Text>> {
         self.node().read(Replica::acls)
@@ -56,16 +55,16 @@ impl Handle {
         })
     }
 
-    /// The feature level in force.
+    /// Returns the active feature level.
     #[must_use]
     pub fn level(&self) -> u32 {
         self.node().read(|replica| replica.state().level())
     }
 
-    /// Applied entries on record, by the age of their file (see [`raft::Node::recorded`]).
+    /// Reads the entries of one audit log file. An `age` of 0 is the newest file.
     ///
     /// # Errors
-    /// Whatever the disk says.
+    /// Fails on an I/O error.
     pub async fn recorded(
         &self,
         age: usize,
@@ -73,26 +72,26 @@ impl Handle {
         self.node().recorded(age).await
     }
 
-    /// The first entry of each file of that record, the newest file first.
+    /// Returns the first index of each audit log file, newest file first.
     ///
     /// # Errors
-    /// Whatever the disk says.
+    /// Fails on an I/O error.
     pub async fn record_begins(&self) -> io::Result<Vec<LogIndex>> {
         self.node().record_begins().await
     }
 
-    /// The unbroken parts of that record, up to an entry.
+    /// Verifies the audit log up to an index and returns its intact ranges.
     ///
     /// # Errors
-    /// Whatever the disk says.
+    /// Fails on an I/O error.
     pub async fn verify_record(&self, upto: LogIndex) -> io::Result<Vec<Stretch>> {
         self.node().verify_record(upto).await
     }
 
-    /// Everything that is applied here by now, as a backup.
+    /// Exports the applied state as a backup.
     ///
     /// # Errors
-    /// When this master is stopping.
+    /// Fails if this master is shutting down.
     pub async fn export(&self) -> Result<raft::Export, ProposeError> {
         self.node().export().await
     }

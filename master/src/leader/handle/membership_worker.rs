@@ -1,6 +1,5 @@
-//! Carries out the changes of the members that are on record, one after the other, whenever this
-//! master leads, and tells the log how each ended. No caller has to stay for that, and no leader.
-//! Must not judge a change: that is `raft`'s. Next: `members.rs`.
+//! Executes the pending membership changes one at a time while this master leads, and logs each
+//! outcome. A change therefore survives both the caller disconnecting and a leader failover.
 
 use std::time::Duration;
 
@@ -14,11 +13,11 @@ use crate::state::State;
 use crate::state::cluster::members::{ChangeId, MemberOperation, Outcome};
 use crate::state::command::CommandKind;
 
-/// Pause before a change is taken up again that has no end on record.
+/// Delay before retrying a change whose outcome was not recorded.
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Handle {
-    /// Sees to changes of the members until the leader's loop ends.
+    /// Executes membership changes until the event loop exits.
     pub async fn steward(self) {
         let pending = |state: &State| state.member_operations_pending().next().cloned();
         let mut leadership = self.leadership_changes();
@@ -31,7 +30,8 @@ impl Handle {
                     Err(_) => return,
                 }
             };
-            // Only a leader's state has all that the leaders before it ended.
+            // Read again: only a leader's state is sure to include the changes that earlier leaders
+            // completed.
             let Some(operation) = self.node().read(|it| pending(it.state())) else { continue };
             let was_tried_here = tried.replace(operation.id) == Some(operation.id);
             let is_own = operation.accepted_by == Some((self.identity().id, term));
@@ -47,7 +47,8 @@ impl Handle {
         }
     }
 
-    /// Waits until this master has applied the end of a change; none when it is forgotten.
+    /// Waits until this master has applied the outcome of a change. Returns `None` if the change is
+    /// no longer retained.
     pub async fn member_outcome(&self, id: ChangeId) -> Option<Outcome> {
         let ended = |state: &State| match state.member_operation(id) {
             Some(operation) => operation.end.clone().map(|(_, outcome)| Some(outcome)),
@@ -56,9 +57,9 @@ impl Handle {
         self.until_on_record(ended).await
     }
 
-    /// Goes on with a change of which any part may be done.
+    /// Resumes a change that may be partly done.
     async fn resume(&self, operation: &MemberOperation) -> Outcome {
-        // Tried once only: a successor that cannot win would depose one leader after the other.
+        // Never retry a transfer: a target that cannot win would depose one leader after another.
         if let MemberChange::TransferLeader { to } = operation.change {
             let from = operation.accepted_by.map(|(id, _)| id);
             return transferred((from, to), self.identity().id);
@@ -69,20 +70,21 @@ impl Handle {
         }
     }
 
-    /// Looks at the changes on record whenever they move, until something is found.
+    /// Waits until `find` returns a value, checking after each update of the membership changes.
     async fn until_on_record<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
         loop {
             let (found, mut news) = self.node().read(|it| (find(it.state()), it.member_news()));
             match found {
                 Some(found) => return found,
-                // Or it ends, because a snapshot has replaced the state: that is news too.
+                // The channel closes when a snapshot replaces the state, which also calls for a
+                // check.
                 None => _ = news.changed().await,
             }
         }
     }
 }
 
-/// What came of a transfer, by who leads after it.
+/// Derives the outcome of a leadership transfer from the current leader.
 fn transferred((from, to): (Option<MasterId>, Option<MasterId>), leader: MasterId) -> Outcome {
     match to.map_or(from != Some(leader), |to| to == leader) {
         true => Ok(()),
@@ -92,7 +94,7 @@ fn transferred((from, to): (Option<MasterId>, Option<MasterId>), leader: MasterI
     }
 }
 
-/// Whether it speaks of the change, and not of this leader or this moment.
+/// Returns whether an outcome is final rather than a transient failure.
 const fn is_final(outcome: &Outcome) -> bool {
     !matches!(
         outcome,

@@ -1,5 +1,13 @@
-//! What the edges hold of the leader: calls, waits, reads, sessions, and who leads. Must not
-//! decide anything. Next: `reading.rs`, then `mod.rs`, the event loop behind it.
+//! The API layer's interface to the leader.
+//!
+//! Mutations are sent to the event loop through a bounded inbox and fail at once when it is full.
+//! Reads go directly to the replica and do not involve the loop.
+//!
+//! - `reads.rs`, `view.rs`: linearizable and stale reads, and their results
+//! - `events.rs`: pages of the event history
+//! - `members.rs`: cluster membership, ACLs, the audit log and backups
+//! - `membership_worker.rs`: executes membership changes
+//! - `forwarding.rs`: forwards a follower's commands to the leader
 
 pub(super) mod events;
 mod forwarding;
@@ -45,10 +53,10 @@ use crate::machine::Replica;
 use crate::state::command::SourceAddr;
 use crate::state::operations::OperationRecord;
 
-/// Messages that may wait for the event loop; beyond it calls are refused.
+/// Capacity of the inbox. Calls are rejected when it is full.
 pub(super) const INBOX_MESSAGES_MAX: usize = 8_192;
 
-/// What reaches the event loop.
+/// A message to the event loop.
 pub(crate) enum Inbox {
     Call(Box<Request>, oneshot::Sender<Result<Granted, Refusal>>),
     Administer(Box<Administration>, oneshot::Sender<Result<Granted, Refusal>>),
@@ -73,7 +81,7 @@ pub(crate) struct Opening {
     pub(super) said: Said,
 }
 
-/// The edges' way to the leader. Cheap to clone.
+/// A handle to the leader. Cheap to clone.
 #[derive(Clone)]
 pub struct Handle {
     pub(super) shared: Arc<Shared>,
@@ -102,25 +110,26 @@ impl Handle {
         &self.shared.node
     }
 
-    /// Who leads.
+    /// Returns the current leadership.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         self.shared.leadership.borrow().clone()
     }
 
-    /// Until when a handover of the leadership may last that this master takes part in.
+    /// Returns the deadline of a leadership transfer that involves this master, if any.
     #[must_use]
     pub fn handover_deadline(&self) -> Option<Instant> {
         self.shared.node.handover_deadline()
     }
 
-    /// Who leads, now and from now on.
+    /// Subscribes to leadership changes.
     #[must_use]
     pub fn leadership_changes(&self) -> watch::Receiver<Leadership> {
         self.shared.leadership.clone()
     }
 
-    /// The cluster and its incarnation, as far as this master has applied; none until it is formed.
+    /// Returns the cluster id and incarnation from the local state, or `None` until the cluster is
+    /// formed.
     #[must_use]
     pub fn cluster(&self) -> Option<(ClusterId, Incarnation)> {
         self.shared.node.read(|replica| {
@@ -129,10 +138,10 @@ impl Handle {
         })
     }
 
-    /// Has an operation committed and applied.
+    /// Proposes an operation and waits until it is applied.
     ///
     /// # Errors
-    /// When the state says no, or there is no consensus.
+    /// Fails if the state rejects it or there is no consensus.
     pub async fn execute(&self, call: Call) -> Result<Accepted, Refusal> {
         match self.request(Request::Operate(call)).await? {
             Granted::Operation(accepted) => Ok(accepted),
@@ -141,15 +150,15 @@ impl Handle {
             | Granted::Purge(_)
             | Granted::Change(_)
             | Granted::Nothing => {
-                unreachable!("an operation is granted as one")
+                unreachable!("an operation gets an operation reply")
             }
         }
     }
 
-    /// Has several operations committed and applied, all or none of them.
+    /// Proposes several operations as one atomic transaction and waits until it is applied.
     ///
     /// # Errors
-    /// When the state says no, or there is no consensus.
+    /// Fails if the state rejects it or there is no consensus.
     pub async fn transact(&self, transaction: Transaction) -> Result<TransactionAccepted, Refusal> {
         match self.request(Request::Transact(transaction)).await? {
             Granted::Transaction(accepted) => Ok(accepted),
@@ -158,15 +167,15 @@ impl Handle {
             | Granted::Purge(_)
             | Granted::Change(_)
             | Granted::Nothing => {
-                unreachable!("a transaction is granted as one")
+                unreachable!("a transaction gets a transaction reply")
             }
         }
     }
 
-    /// Has a rule for the whole cluster committed and applied.
+    /// Proposes a cluster-wide rule and waits until it is applied.
     ///
     /// # Errors
-    /// When the state says no, or there is no consensus.
+    /// Fails if the state rejects it or there is no consensus.
     pub async fn rule(&self, ruling: Ruling) -> Result<(), Refusal> {
         match self.request(Request::Rule(ruling)).await? {
             Granted::Rule => Ok(()),
@@ -175,15 +184,15 @@ impl Handle {
             | Granted::Purge(_)
             | Granted::Change(_)
             | Granted::Nothing => {
-                unreachable!("a rule is granted as one")
+                unreachable!("a rule gets a rule reply")
             }
         }
     }
 
-    /// Has a command of an operator committed and applied. It may be repeated as it is.
+    /// Proposes an idempotent administrative command and waits until it is applied.
     ///
     /// # Errors
-    /// When the state says no, or there is no consensus.
+    /// Fails if the state rejects it or there is no consensus.
     pub async fn administer(&self, administration: Administration) -> Result<Granted, Refusal> {
         let ask = |reply| Inbox::Administer(Box::new(administration), reply);
         let answer = self.ask_leader(ask).await;
@@ -196,7 +205,8 @@ impl Handle {
         answer.unwrap_or_else(|failure| Err(Refusal::Propose(failure)))
     }
 
-    /// Asks the loop something that only a leader answers. Never waits for room.
+    /// Sends a request that only a leader can answer. Fails instead of waiting if the inbox is
+    /// full.
     async fn ask_leader<A>(
         &self,
         message: impl FnOnce(oneshot::Sender<A>) -> Inbox,
@@ -214,15 +224,15 @@ impl Handle {
             }
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(ProposeFailure::NoLeader),
         }
-        // The loop answers every call that it took in before it ends.
+        // The loop answers every call that it received before it exits.
         answer.await.map_err(|_| ProposeFailure::NoLeader)
     }
 
-    /// Opens a scheduler's stream, once its subscription is applied. What is wrong with the
-    /// framework itself is said on the stream, which then ends (spec §4.2).
+    /// Subscribes a scheduler and returns its event stream. An invalid framework gets an ERROR
+    /// event, after which the stream closes.
     ///
     /// # Errors
-    /// When this master does not lead, or there is no consensus.
+    /// Fails if this master is not the leader or there is no consensus.
     pub async fn subscribe(
         &self,
         subscribing: Subscribing,
@@ -232,43 +242,42 @@ impl Handle {
         answer.unwrap_or_else(|failure| Err(SchedulerRefusal::Propose(failure)))
     }
 
-    /// Takes any other call of a scheduler; returns when what the log must know of it is
-    /// committed and applied.
+    /// Handles any other scheduler call. Returns once its command, if any, is applied.
     ///
     /// # Errors
-    /// By rows 10 to 13 of spec §4.1, for an UPDATE_FRAMEWORK that is refused, and when there
-    /// is no consensus.
+    /// Fails if the framework is unknown or not subscribed, the principal or stream id does not
+    /// match, an UPDATE_FRAMEWORK is rejected, or there is no consensus.
     pub async fn schedule(&self, call: SchedulerCall) -> Result<(), SchedulerRefusal> {
         let ask = |reply| Inbox::Schedule(Box::new(call), reply);
         let answer = self.ask_leader(ask).await;
         answer.unwrap_or_else(|failure| Err(SchedulerRefusal::Propose(failure)))
     }
 
-    /// Outstanding offers by id. A master that does not lead has none.
+    /// Looks up outstanding offers by id. A follower has none.
     pub async fn offers(&self, ids: Vec<OfferId>) -> Vec<Option<Offer>> {
         let nothing = vec![None; ids.len()];
         self.ask_leader(|reply| Inbox::Offers(ids, reply)).await.unwrap_or(nothing)
     }
 
-    /// All outstanding offers, oldest first. A master that does not lead has none.
+    /// Returns all outstanding offers, oldest first. A follower has none.
     pub async fn outstanding_offers(&self) -> Vec<Offer> {
         self.ask_leader(Inbox::AllOffers).await.unwrap_or_default()
     }
 
-    /// What frameworks said to inverse offers. A master that does not lead has heard nothing.
+    /// Returns the frameworks' responses to inverse offers. A follower has none.
     pub async fn inverse_answers(&self) -> Vec<InverseAnswer> {
         self.ask_leader(Inbox::InverseAnswers).await.unwrap_or_default()
     }
 
-    /// What a framework would be offered of these agents, or why it is nothing.
+    /// Returns what a framework would be offered from these agents, or why it gets nothing.
     ///
     /// # Errors
-    /// When this master does not lead, or has only begun to.
+    /// Fails if this master is not the leader or is still rebuilding its allocator.
     pub async fn explain(&self, framework_id: &FrameworkId, agents: &[AgentId]) -> Findings {
         let (first, rest) = agents.split_at(agents.len().min(AGENTS_PER_QUESTION));
         let mut findings = self.explain_some(framework_id, first).await?;
         for some in rest.chunks(AGENTS_PER_QUESTION) {
-            // What is so on every agent was told with the first ones.
+            // Findings that apply to all agents were already returned with the first chunk.
             let more = self.explain_some(framework_id, some).await?.into_iter();
             findings.extend(more.filter(|finding| finding.agent_id.is_some()));
         }
@@ -281,16 +290,16 @@ impl Handle {
         self.ask_leader(|reply| Inbox::Explain(question, reply)).await?
     }
 
-    /// What this master has done as a leader since its process began.
+    /// Returns the counters of this master's activity as leader since the process started.
     #[must_use]
     pub fn counts(&self) -> Counts {
         Counts::clone(&self.shared.counts.borrow())
     }
 
-    /// Waits until an agent has confirmed or failed an operation.
+    /// Waits until the agent has confirmed or failed an operation.
     ///
     /// # Errors
-    /// When there is no such operation, it takes too long, or this master stops leading.
+    /// Fails if the operation is unknown, the timeout expires, or this master loses leadership.
     pub async fn settled(
         &self,
         operation_id: &OperationId,
@@ -307,27 +316,27 @@ impl Handle {
         tokio::time::timeout(timeout, settled).await.unwrap_or(Err(NotSettled::Timeout))
     }
 
-    /// Whether no master that could lead has room on its disk: only what frees something should
-    /// be asked for.
+    /// Returns whether the disk of every master that could lead is full. Only calls that free space
+    /// should be proposed then.
     #[must_use]
     pub fn lacks_room(&self) -> bool {
         self.shared.node.lacks_room()
     }
 
-    /// What the consensus says of itself.
+    /// Returns the status of the Raft node.
     #[must_use]
     pub fn status(&self) -> raft::Status {
         self.shared.node.status()
     }
 
-    /// Which master this is.
+    /// Returns this master's identity.
     #[must_use]
     pub fn identity(&self) -> &MasterIdentity {
         &self.shared.identity
     }
 
-    /// Opens a session for what an agent says, which is dropped when the leader ends it. Gives what
-    /// the leader says; none when the loop has ended.
+    /// Opens a session that reads `stream` until the leader closes it. Returns the receiver of the
+    /// leader's messages, or `None` if the loop has exited.
     pub(crate) async fn open_session(
         &self,
         principal: Option<Principal>,
@@ -341,14 +350,14 @@ impl Handle {
         Some(receiver)
     }
 
-    /// Ends every stream cleanly, answers every call, and stops the loop. The node goes on.
+    /// Closes all streams, answers all calls and stops the loop. The Raft node keeps running.
     pub async fn shutdown(&self) {
         self.shared.shutdown.cancel();
         let event_loop = self.shared.event_loop.lock().take();
         if let Some(event_loop) = event_loop
             && let Err(error) = event_loop.await
         {
-            tracing::error!(%error, "the leader's loop did not end by itself");
+            tracing::error!(%error, "the leader's event loop did not exit cleanly");
         }
     }
 }

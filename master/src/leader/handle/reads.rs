@@ -1,5 +1,5 @@
-//! Reads by the edges: the whole state or one agent, after a read barrier where the answer has to
-//! be linearizable. Never on the loop's thread. Next: `mod.rs`.
+//! Reads the whole state or one agent, after a read barrier if the read must be linearizable. Reads
+//! never run on the event loop's thread.
 
 use std::sync::Arc;
 
@@ -13,20 +13,21 @@ use crate::leader::types::request::Request;
 use crate::state::DryRun;
 
 impl Handle {
-    /// What a request would change, or every check that it fails, by a linearizable read.
-    /// Writes nothing.
+    /// Returns the changes that a request would make, or all checks that it fails, using a
+    /// linearizable read.
     ///
     /// # Errors
-    /// When this master does not lead a quorum.
+    /// Fails if this master is not the leader of a quorum.
     pub async fn dry_run(&self, request: &Request) -> Result<DryRun, ReadFailure> {
         let view = self.view(Consistency::Linearizable).await?;
         Ok(request.dry_run(&view.state))
     }
 
-    /// The state for a read.
+    /// Returns a snapshot of the state for a read.
     ///
     /// # Errors
-    /// When it has to be linearizable and this master does not lead a quorum.
+    /// Fails if the state is quarantined, or if the read must be linearizable and this master is
+    /// not the leader of a quorum.
     pub async fn view(&self, consistency: Consistency) -> Result<View, ReadFailure> {
         self.catch_up(consistency).await?;
         let (applied, frozen) = self.shared.node.freeze();
@@ -45,10 +46,10 @@ impl Handle {
         })
     }
 
-    /// One agent for a read, without an image of the state.
+    /// Reads one agent without taking a snapshot of the state.
     ///
     /// # Errors
-    /// As [`Handle::view`].
+    /// Fails like [`Handle::view`].
     pub async fn agent(
         &self,
         agent_id: &AgentId,
@@ -64,7 +65,7 @@ impl Handle {
         Ok(AgentView { agent, applied, is_connected, now })
     }
 
-    /// Waits until a read may begin.
+    /// Waits until the local state satisfies the requested consistency.
     async fn catch_up(&self, consistency: Consistency) -> Result<(), ReadFailure> {
         self.shared.node.expect_sound().map_err(|_| ReadFailure::Quarantined)?;
         match consistency {

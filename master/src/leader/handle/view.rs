@@ -1,5 +1,5 @@
-//! What readers are given: who leads, which master answers, and the state as of one entry.
-//! Next: `handle.rs`.
+//! The types that readers receive: the leadership, this master's identity, and the state at one log
+//! index.
 
 use std::sync::Arc;
 
@@ -11,48 +11,48 @@ use thiserror::Error;
 use crate::leader::types::event::SessionView;
 use crate::state::{Agent, Announcement, Frozen};
 
-/// Who leads, as this master's edges may act on it.
+/// The leadership as seen by the API layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
-    /// This master, with everything before its term applied.
+    /// This master leads and has applied all entries of earlier terms.
     Leading {
-        /// Its term.
+        /// The current term.
         term: Term,
     },
-    /// Another master, heard of within the longest election timeout.
+    /// Another master leads and was in contact within the longest election timeout.
     Following {
-        /// Which.
+        /// The leader's id.
         master_id: MasterId,
-        /// Its term.
+        /// The leader's term.
         term: Term,
-        /// Its public address.
+        /// The leader's public address.
         advertise: String,
     },
-    /// Nobody that is known.
+    /// No leader is known.
     Unknown,
 }
 
-/// Which master this is.
+/// The identity of this master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MasterIdentity {
-    /// Its number.
+    /// The master's id.
     pub id: MasterId,
-    /// Its public address.
+    /// The master's public address.
     pub advertise: String,
-    /// Wall time of its start, for display.
+    /// Wall time at which the process started, for display.
     pub started_at: Timestamp,
 }
 
-/// How fresh a read has to be.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consistency {
-    /// Shows every call that was answered before the read began.
+    /// Reflects every call that was answered before the read started.
     Linearizable,
-    /// Whatever this master has applied.
+    /// Reflects the entries that this master has applied.
     Stale,
 }
 
-/// A read that cannot be linearizable.
+/// The reason why a read cannot be served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ReadFailure {
     /// Another master leads.
@@ -61,59 +61,59 @@ pub enum ReadFailure {
     /// No leader, or no quorum.
     #[error("no leader elected")]
     NoLeader,
-    /// The state here is known to be wrong, and is being rebuilt.
+    /// The local state is known to have diverged and is being rebuilt.
     #[error("the state of this master is being rebuilt")]
     Quarantined,
 }
 
-/// What a read sees.
+/// A consistent view of the state and the sessions.
 #[derive(Debug, Clone)]
 pub struct View {
     /// The state as of `applied`.
     pub state: Arc<Frozen>,
-    /// The last entry in it.
+    /// Index of the last applied entry.
     pub applied: LogIndex,
-    /// Cluster time of the read; that of the last entry where another master leads.
+    /// Cluster time of the read. On a follower, the time of the last applied entry.
     pub now: Timestamp,
     /// The newest term that this master knows.
     pub term: Term,
     /// Agents connected to this master; empty unless it leads.
     pub sessions: Trie<AgentId, SessionView>,
-    /// Agents that came back under this leader, connected or not.
+    /// Agents that have registered with this leader, connected or not.
     pub returned: Trie<AgentId, ()>,
-    /// Which master answers.
+    /// The master that serves the read.
     pub identity: MasterIdentity,
     /// Wall time of the last election, for display.
     pub elected_at: Option<Timestamp>,
-    /// Who leads.
+    /// The current leadership.
     pub leadership: Leadership,
 }
 
-/// What a read of one agent sees, without the rest of the state.
+/// A view of one agent.
 #[derive(Debug, Clone)]
 pub struct AgentView {
-    /// The agent as of the read; none that is known.
+    /// The agent, or `None` if it is unknown.
     pub agent: Option<Arc<Agent>>,
-    /// The last entry in the state that was read.
+    /// Index of the last applied entry.
     pub applied: LogIndex,
-    /// Whether it has a live session with this master.
+    /// Whether the agent has a live session with this master.
     pub is_connected: bool,
-    /// Cluster time of the read; that of the last entry where another master leads.
+    /// Cluster time of the read. On a follower, the time of the last applied entry.
     pub now: Timestamp,
 }
 
 impl View {
-    /// Whether the agent has a live session with this master.
+    /// Returns whether the agent has a live session with this master.
     #[must_use]
     pub fn is_connected(&self, agent_id: &AgentId) -> bool {
         self.sessions.contains_key(agent_id)
     }
-    /// Whether the agent has come back under this leader.
+    /// Returns whether the agent has registered with this leader.
     #[must_use]
     pub fn has_returned(&self, agent_id: &AgentId) -> bool {
         self.returned.contains_key(agent_id)
     }
-    /// The last announced leader.
+    /// Returns the last announced leader.
     #[must_use]
     pub fn leader(&self) -> Option<&Announcement> {
         self.state.leader()

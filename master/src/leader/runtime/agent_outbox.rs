@@ -1,7 +1,6 @@
-//! The queues towards agents, one per open stream. Bounded: what runs over ends its stream, and
-//! the agent comes back to what is outstanding. They are those of `futures`, which keep no room for
-//! messages that are not there: there is one for each agent. Must not know what is said. Next:
-//! `hearing.rs`.
+//! Bounded outbound queues, one per agent stream. An overflow closes the stream, and the agent gets
+//! its outstanding orders when it reconnects. The channels come from `futures` because those
+//! preallocate nothing, which matters with one per agent.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +10,16 @@ use resources::cluster::message::{Fence, MasterMessage};
 use super::agent_reader::Heard;
 use crate::leader::types::event::SessionId;
 
-/// Messages that may wait for one agent. All orders of a full agent fit, and what is asked about
-/// each of its tasks.
+/// Capacity of one agent's queue: enough for all orders of a full agent plus an instruction per
+/// task.
 const OUTBOX_MESSAGES_MAX: usize = 8_192;
 
-/// A message under the fence of its term.
+/// A message with the fence of the term that sent it.
 pub(crate) type Fenced = (Fence, Box<MasterMessage>);
 
-/// The two ends of one agent's queue.
+/// Creates the queue for one agent.
 pub(crate) fn queue() -> (mpsc::Sender<Fenced>, mpsc::Receiver<Fenced>) {
-    // Each sender has a place of its own beside these.
+    // The channel adds one slot per sender.
     mpsc::channel(OUTBOX_MESSAGES_MAX - 1)
 }
 
@@ -32,7 +31,7 @@ pub(crate) struct Outboxes {
 
 struct Outbox {
     sender: mpsc::Sender<Fenced>,
-    /// The stream is read no longer when the outbox goes.
+    /// Stops reading the stream when the outbox is dropped.
     _heard: Heard,
 }
 
@@ -41,12 +40,13 @@ impl Outboxes {
         self.by_session.insert(id, Outbox { sender, _heard: heard });
     }
 
-    /// Ends a stream after what was sent.
+    /// Closes a stream after its queued messages.
     pub(crate) fn close(&mut self, id: SessionId) {
         self.by_session.remove(&id);
     }
 
-    /// Queues a message. False when the stream is gone or its queue ran over; it is then ended.
+    /// Queues a message. Returns false if the stream is closed or its queue is full, which closes
+    /// it.
     pub(crate) fn send(
         &mut self,
         id: SessionId,
@@ -57,7 +57,7 @@ impl Outboxes {
         let is_sent = outbox.sender.try_send((fence.clone(), message));
         if let Err(error) = &is_sent {
             if error.is_full() {
-                tracing::warn!(session = %id, "an agent does not read; its stream is ended");
+                tracing::warn!(session = %id, "agent queue is full; closing its stream");
             }
             self.close(id);
         }
@@ -88,7 +88,7 @@ mod tests {
             assert!(outboxes.send(id, &fence, ping()));
         }
         messages.next().await.unwrap();
-        assert!(outboxes.send(id, &fence, ping()), "what is read makes room");
+        assert!(outboxes.send(id, &fence, ping()), "reading frees a slot");
         assert!(!outboxes.send(id, &fence, ping()));
         assert!(matches!(told.recv().await, Some(Inbox::Ended(ended)) if ended == id));
         assert_eq!(messages.count().await, OUTBOX_MESSAGES_MAX);

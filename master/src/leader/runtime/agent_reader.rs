@@ -1,6 +1,6 @@
-//! What agents say, on its way to the loop. One task reads all streams, beside the loop: a task for
-//! each would take more memory than the record of its agent. While the loop has no room, nothing
-//! is read. Must not know what is said. Next: `streams.rs`.
+//! Forwards the messages of all agent streams to the event loop. One task reads all streams,
+//! because a task per stream would use more memory than the agent's record. A full inbox applies
+//! backpressure.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -13,34 +13,34 @@ use tokio::sync::mpsc;
 use crate::leader::handle::Inbox;
 use crate::leader::types::event::SessionId;
 
-/// The messages of one agent, until its stream ends.
+/// The inbound messages of one agent.
 pub(crate) type Said = BoxStream<'static, Box<AgentMessage>>;
 
-/// The way to the task that reads.
+/// A handle to the reader task.
 pub(crate) struct Hearing {
     opened: mpsc::UnboundedSender<Reader>,
 }
 
-/// A stream is read as long as this lives.
+/// Keeps a stream open for reading until it is dropped.
 pub(crate) struct Heard(AbortHandle);
 
 struct Reader {
     session_id: SessionId,
-    /// None once it has ended.
+    /// `None` once the stream has ended.
     said: Option<Abortable<Said>>,
 }
 
 impl Hearing {
-    /// The way, and the task. That ends with this or with the inbox.
+    /// Returns the handle and the task. The task exits when the handle or the inbox is dropped.
     pub(crate) fn to(inbox: mpsc::Sender<Inbox>) -> (Self, impl Future<Output = ()> + Send) {
         let (opened, readers) = mpsc::unbounded_channel();
         (Self { opened }, read(readers, inbox))
     }
 
-    /// Has all that is said handed on in its order, and then that the stream has ended.
+    /// Starts to forward a stream's messages in order, followed by a notice of its end.
     pub(crate) fn open(&self, session_id: SessionId, said: Said) -> Heard {
         let (said, handle) = abortable(said);
-        // Nobody reads once the loop ends, and then the stream does too.
+        // Sending fails only after the loop has exited, and then drops the stream.
         drop(self.opened.send(Reader { session_id, said: Some(said) }));
         Heard(handle)
     }
@@ -52,7 +52,7 @@ impl Drop for Heard {
     }
 }
 
-/// What the loop is told of one agent.
+/// Yields the inbox messages of one session.
 impl Stream for Reader {
     type Item = Inbox;
 
@@ -71,7 +71,7 @@ impl Stream for Reader {
 async fn read(mut opened: mpsc::UnboundedReceiver<Reader>, inbox: mpsc::Sender<Inbox>) {
     let mut readers = SelectAll::new();
     loop {
-        // Either arm may be dropped: the receiver and the set lose nothing.
+        // Both branches are cancel-safe.
         tokio::select! {
             reader = opened.recv() => {
                 let Some(reader) = reader else { return };
@@ -96,12 +96,12 @@ mod tests {
         stream::repeat(Box::new(AgentMessage::Pong))
     }
 
-    /// The session of the next message, and whether that says that its stream has ended.
+    /// Returns the session of the next message, and whether the message ends its stream.
     async fn next(inbox: &mut mpsc::Receiver<Inbox>) -> (u64, bool) {
         match inbox.recv().await {
             Some(Inbox::Spoke(id, _)) => (id.0, false),
             Some(Inbox::Ended(id)) => (id.0, true),
-            _ => panic!("no word of an agent"),
+            _ => panic!("expected an agent message"),
         }
     }
 

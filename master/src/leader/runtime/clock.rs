@@ -1,6 +1,5 @@
-//! Cluster time, for the proposer that stamps it and for readers that show what is left of some:
-//! what stood at the election, and what passed since. And wall time, for display only. Must not
-//! know what happens when. Next: `propose.rs`.
+//! The leader's two clocks. Cluster time is the replicated time at the election plus the monotonic
+//! time since. Wall time is for display.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,17 +9,17 @@ use parking_lot::Mutex;
 use resources::types::time::Timestamp;
 use tokio::time::Instant;
 
-/// What a clock on the wall shows: it may be wrong, and jump. The default is the system's.
+/// A source of wall time, which may be wrong or jump. Defaults to the system clock.
 #[derive(Clone)]
 pub struct WallClock(Arc<dyn Fn() -> Timestamp + Send + Sync>);
 
 impl WallClock {
-    /// A clock that shows what `look` says.
+    /// Creates a clock that calls `read` for the time.
     pub fn new(look: impl Fn() -> Timestamp + Send + Sync + 'static) -> Self {
         Self(Arc::new(look))
     }
 
-    /// The time it shows.
+    /// Returns the current wall time.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         (self.0)()
@@ -42,22 +41,22 @@ impl fmt::Debug for WallClock {
     }
 }
 
-/// The time of one master's terms. It stands still while the master does not lead.
+/// Cluster time. It advances only while this master leads.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Clock(Arc<Mutex<Option<(Timestamp, Instant)>>>);
 
 impl Clock {
-    /// A term begins at this cluster time.
+    /// Starts the clock at this cluster time.
     pub(crate) fn begin(&self, at: Timestamp) {
         *self.0.lock() = Some((at, Instant::now()));
     }
 
-    /// The term is over.
+    /// Stops the clock at the end of the term.
     pub(crate) fn end(&self) {
         *self.0.lock() = None;
     }
 
-    /// Now, while this master leads.
+    /// Returns the cluster time, or `None` if this master is not the leader.
     pub(crate) fn now(&self) -> Option<Timestamp> {
         self.0.lock().map(|(at, elected)| at + elected.elapsed())
     }

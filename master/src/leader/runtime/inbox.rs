@@ -1,5 +1,5 @@
-//! What reaches the loop, as events: messages of the edges, jobs that ended, streams that closed,
-//! entries that were applied. Must not decide anything. Next: `office.rs`.
+//! Converts the loop's input into events: inbox messages, finished jobs, closed streams and applied
+//! entries.
 
 use raft::AppliedBatch;
 use resources::operation::Operation;
@@ -42,7 +42,7 @@ impl Leader {
                 let ask_id = self.waiting.question(reply);
                 events.push(Event::QuestionArrived { ask_id, question });
             }
-            // Whoever asked and went is nobody's loss.
+            // The caller may have dropped the receiver.
             Inbox::Offers(ids, reply) => drop(reply.send(self.core.find_offers(&ids))),
             Inbox::InverseAnswers(reply) => drop(reply.send(self.core.inverse_answers())),
             Inbox::AllOffers(reply) => drop(reply.send(self.core.outstanding_offers())),
@@ -65,7 +65,7 @@ impl Leader {
         let job = match job {
             Ok(job) => job,
             Err(error) => {
-                tracing::error!(%error, "a task of the leader failed");
+                tracing::error!(%error, "a background task of the leader failed");
                 return;
             }
         };
@@ -75,7 +75,7 @@ impl Leader {
             Job::Assumed(term, assumed) => self.assumed(term, assumed, events),
             Job::ClusterIdStored(Ok(())) => {}
             Job::ClusterIdStored(Err(error)) => {
-                tracing::error!(%error, "the cluster id was not stored");
+                tracing::error!(%error, "cannot store the cluster id");
             }
         }
     }
@@ -95,13 +95,13 @@ impl Leader {
     }
 }
 
-/// The effects of an applied entry, and a line in the log for those that operators look for.
+/// Converts an applied entry into an event and logs the effects that matter to operators.
 pub(crate) fn noted(applied: AppliedBatch<Replica>, term: Option<Term>) -> Event {
     let (index, term) = (applied.index.0, term.map(|term| term.0));
     let effects: Vec<Effect> =
         applied.outcomes.into_iter().flat_map(|(_, effects)| effects).collect();
     for effect in &effects {
-        // Reservations come by the ten thousand a second, and stand in the trail.
+        // Reservations are too frequent to log here (10,000 per second). The audit log has them.
         if let Effect::Order(record) = effect
             && let Operation::Create { .. } | Operation::Destroy { .. } = record.operation
         {

@@ -1,4 +1,14 @@
-//! Runtime.
+//! The I/O shell around the core: turns input into events and executes actions. It makes no
+//! decisions.
+//!
+//! - `inbox.rs`: converts messages, finished jobs and applied entries into events
+//! - `step.rs`: runs the core and executes its actions, in time slices
+//! - `term.rs`: leadership changes, the quorum check and shutdown
+//! - `proposer.rs`: assigns ids and timestamps, and batches proposals
+//! - `clock.rs`: cluster time and wall time
+//! - `agent_reader.rs`, `agent_outbox.rs`: agent streams, inbound and outbound
+//! - `scheduler_streams.rs`: outbound queues of schedulers
+//! - `waiters.rs`: reply channels of pending calls
 
 pub(super) mod agent_outbox;
 pub(super) mod agent_reader;

@@ -1,6 +1,5 @@
-//! The only door into the log: here, and nowhere else, time is stamped and ids are minted.
-//! Proposals are collected into the batch being built; few large batches are in flight. Must
-//! not decide what is proposed. Next: `outbox.rs`.
+//! Turns proposals into commands and batches them for the log. Timestamps and ids are assigned only
+//! here. Few batches are in flight at a time, so that batches grow under load.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,22 +21,22 @@ use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, Response, SourceAddr};
 use crate::state::operations::transactions::{Member, TransactionId};
 
-/// Bytes of one batch, at most.
+/// Maximum size of a batch.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
-/// Commands of one batch, at most.
+/// Maximum number of commands per batch.
 const BATCH_COMMANDS_MAX: usize = 1_024;
-/// Batches on their way, at most. More of them are smaller ones, with an fsync each.
+/// Maximum number of batches in flight. More would mean smaller batches, each with its own fsync.
 const BATCHES_IN_FLIGHT_MAX: usize = 2;
-/// Commands that wait for a batch, at most.
+/// Maximum number of commands that wait for a batch.
 const QUEUED_COMMANDS_MAX: usize = 16_384;
-/// Letters and digits of a cluster id: 95 random bits.
+/// Length of a cluster id, which gives 95 random bits.
 const CLUSTER_ID_LETTERS: usize = 19;
 
-/// Builds batches for one term after the other.
+/// Builds the batches of the current term.
 pub(crate) struct Proposer {
     master_id: MasterId,
     advertise: String,
-    /// Where commands come from that nobody else asked for.
+    /// Source address of the commands that the leader generates.
     own: SourceAddr,
     clock: Clock,
     wall: WallClock,
@@ -46,10 +45,10 @@ pub(crate) struct Proposer {
     in_flight: usize,
 }
 
-/// What a term adds to commands.
+/// Per-term state for assigning ids.
 struct Office {
     term: Term,
-    /// Operations named so far.
+    /// Number of operation ids assigned in this term.
     operations: u64,
 }
 
@@ -59,19 +58,19 @@ struct Queued {
     bytes: u64,
 }
 
-/// Whom a command belongs to.
+/// Links a command to the origin of its proposal.
 pub(crate) struct Ticket {
     origin: Origin,
     operation_id: Option<OperationId>,
 }
 
-/// A batch that has left.
+/// A batch that is being proposed.
 pub(crate) struct Flight {
     tickets: Vec<Ticket>,
     batch: Batch<Command>,
 }
 
-/// A batch that came back.
+/// The outcome of a proposed batch.
 pub(crate) struct Landed {
     tickets: Vec<Ticket>,
     outcome: Result<Committed<Response>, ProposeError>,
@@ -102,13 +101,13 @@ impl Proposer {
         }
     }
 
-    /// A term begins at this cluster time.
+    /// Starts a term at this cluster time.
     pub(crate) fn take_office(&mut self, term: Term, clock: Timestamp) {
         self.clock.begin(clock);
         self.office = Some(Office { term, operations: 0 });
     }
 
-    /// The term ended: what has not left was never proposed.
+    /// Ends the term and fails the queued commands, which were never proposed.
     pub(crate) fn lose_office(&mut self) -> Vec<Event> {
         self.clock.end();
         self.office = None;
@@ -120,13 +119,13 @@ impl Proposer {
         refused.collect()
     }
 
-    /// Cluster time. It stands still while nobody leads.
+    /// Returns the cluster time, or zero outside a term.
     pub(crate) fn now(&self) -> Timestamp {
         self.clock.now().unwrap_or_default()
     }
 
-    /// Puts a proposal into the batch being built. Gives the id that was minted for it, or what
-    /// became of it at once.
+    /// Queues a proposal for the next batch. Returns the operation id assigned to it, or the event
+    /// that reports its immediate failure.
     pub(crate) fn add(
         &mut self,
         origin: Origin,
@@ -152,7 +151,7 @@ impl Proposer {
         Ok(operation_id)
     }
 
-    /// The next batch, if one may leave.
+    /// Returns the next batch, unless the queue is empty or too many are in flight.
     pub(super) fn next_flight(&mut self) -> Option<Flight> {
         if self.in_flight >= BATCHES_IN_FLIGHT_MAX || self.queue.is_empty() {
             return None;
@@ -174,7 +173,7 @@ impl Proposer {
         Some(Flight { tickets, batch: Batch { at, wall, commands } })
     }
 
-    /// What became of a batch, for each of its commands.
+    /// Converts the outcome of a batch into one event per command.
     pub(super) fn landed(&mut self, landed: Landed) -> Vec<Event> {
         self.in_flight -= 1;
         let Landed { tickets, outcome } = landed;
@@ -196,7 +195,7 @@ impl Proposer {
 impl Ticket {
     fn undecided(self, error: &ProposeError) -> Event {
         let Self { origin, operation_id } = self;
-        // Whatever else is proposed may be proposed again, whatever became of it.
+        // All other proposals are safe to retry, so their unknown outcome is reported as retryable.
         let is_once = operation_id.is_some() || matches!(origin, Origin::Call(_));
         let failure = match error {
             ProposeError::Unknown if is_once => ProposeFailure::Unknown { operation_id },
@@ -213,7 +212,7 @@ impl Ticket {
     }
 }
 
-/// The command of a proposal, with the ids that only a leader gives.
+/// Builds the command for a proposal and assigns its ids.
 fn stamp(
     office: &mut Office,
     (master_id, advertise): (MasterId, &str),
@@ -270,8 +269,8 @@ fn stamp(
     (Command { principal, source, key: None, if_versions: BTreeMap::new(), kind }, None)
 }
 
-/// The command of a request, under its fresh name. A transaction is named like an operation, and
-/// its operations after it.
+/// Builds the command for a request. A transaction gets an operation id, and its members get that
+/// id with a numeric suffix.
 fn stamp_request(office: &mut Office, request: Request) -> (Command, OperationId) {
     let operation_id = fresh_name(office);
     let command = match request {
@@ -303,19 +302,19 @@ fn stamp_request(office: &mut Office, request: Request) -> (Command, OperationId
     (command, operation_id)
 }
 
-/// A name that no operation has had and none will have.
+/// Returns a new operation id. It contains the term, so it is unique across leaders.
 fn fresh_name(office: &mut Office) -> OperationId {
     office.operations += 1;
     id(format!("{}-{}", office.term, office.operations))
 }
 
 fn id(text: String) -> OperationId {
-    OperationId::parse(text).expect("digits, dashes and dots are an id")
+    OperationId::parse(text).expect("digits, dashes and dots form a valid id")
 }
 
 fn random_cluster_id() -> ClusterId {
     const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
     let letters = (0..CLUSTER_ID_LETTERS).map(|_| LETTERS[(random() % 32) as usize]);
     let text: String = letters.map(char::from).collect();
-    ClusterId::parse(text).expect("letters and digits are an id")
+    ClusterId::parse(text).expect("letters and digits form a valid id")
 }

@@ -1,5 +1,5 @@
-//! The queues towards schedulers, one per open stream. Bounded: a scheduler that does not read
-//! loses its stream and may subscribe again. Must not know what is said. Next: `waiting.rs`.
+//! Bounded outbound queues, one per scheduler stream. A scheduler that does not read loses its
+//! stream and may resubscribe.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::leader::types::scheduler::SchedulerEvent;
 
-/// Events that may wait for one scheduler: many times what the core says between two ticks.
+/// Capacity of one scheduler's queue: many times what the core sends per tick.
 pub(super) const STREAM_EVENTS_MAX: usize = 16_384;
 
 /// The sending ends of all open streams.
@@ -20,12 +20,12 @@ pub(crate) struct Streams {
 
 struct Stream {
     sender: mpsc::Sender<SchedulerEvent>,
-    /// Ends the watcher of the stream when the queue goes.
+    /// Stops the stream's watcher when the queue is dropped.
     _watcher: DropGuard,
 }
 
 impl Streams {
-    /// Opens a queue. Gives its other end, and what ends when that is dropped.
+    /// Opens a queue. Returns the receiver and a future that completes when either end closes.
     pub(crate) fn open(
         &mut self,
         id: StreamId,
@@ -35,7 +35,7 @@ impl Streams {
         let watched = sender.clone();
         let (guard, own_id) = (is_over.clone().drop_guard(), id.clone());
         let watcher = async move {
-            // Either arm may be dropped: both only wait.
+            // Both branches are cancel-safe.
             tokio::select! {
                 () = watched.closed() => {}
                 () = is_over.cancelled() => {}
@@ -46,18 +46,19 @@ impl Streams {
         (receiver, watcher)
     }
 
-    /// Ends a stream after what was said.
+    /// Closes a stream after its queued events.
     pub(crate) fn end(&mut self, id: &StreamId) {
         self.by_id.remove(id);
     }
 
-    /// Queues an event. False when the stream is gone or its queue ran over; it is then ended.
+    /// Queues an event. Returns false if the stream is closed or its queue is full, which closes
+    /// it.
     pub(crate) fn say(&mut self, id: &StreamId, event: SchedulerEvent) -> bool {
         let Some(stream) = self.by_id.get(id) else { return false };
         let is_said = stream.sender.try_send(event);
         if let Err(error) = &is_said {
             if matches!(error, mpsc::error::TrySendError::Full(_)) {
-                tracing::warn!(stream = %id, "a scheduler does not read; its stream is ended");
+                tracing::warn!(stream = %id, "scheduler queue is full; closing its stream");
             }
             self.end(id);
         }
@@ -85,7 +86,7 @@ mod tests {
             heard += 1;
         }
         assert_eq!(heard, STREAM_EVENTS_MAX);
-        assert!(!quick.is_closed(), "nobody else is disturbed");
+        assert!(!quick.is_closed(), "other streams stay open");
     }
 
     #[tokio::test]

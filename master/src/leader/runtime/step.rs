@@ -1,6 +1,6 @@
-//! One turn of the loop: what was taken in becomes actions, and they are carried out. Long turns
-//! are cut, because consensus waits for the apply lock and for this thread, and a leader that
-//! works must go on to be heard. Must not decide what is done. Next: `office.rs`.
+//! One pass of the event loop: runs the core on the collected events and executes its actions. Long
+//! passes are split into slices, because Raft needs the apply lock and a busy leader must keep
+//! sending heartbeats.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,12 +13,11 @@ use crate::leader::types::event::{Action, Event};
 use crate::leader::{Job, Leader};
 use crate::state::State;
 
-/// How long a slice of a turn keeps the lock and the thread before others have theirs.
+/// Time for which one slice may hold the apply lock and the thread.
 const SLICE_TIME_MAX: Duration = Duration::from_millis(5);
 
 impl Leader {
-    /// Lets the core act on events, and carries out what it says until nothing follows. Much of
-    /// it is cut into slices.
+    /// Runs the core on the events and executes its actions, until no follow-up event remains.
     pub(crate) async fn act(&mut self, mut events: Vec<Event>) {
         events.push(Event::InboxDrained);
         let mut events = VecDeque::from(events);
@@ -32,7 +31,8 @@ impl Leader {
                 let actions = slice(&mut events, is_over, |event| core.step(state, event, now));
                 (actions, fence(state, core.term()))
             };
-            // A tick cannot be cut, and may offer every agent there is: it works on an image.
+            // A tick cannot be split and may offer every agent, so it runs on a copy of the state,
+            // without the lock.
             let (actions, fence) = match has_tick {
                 true => decide(&self.node.read(|replica| replica.state().clone())),
                 false => self.node.read(|replica| decide(replica.state())),
@@ -53,7 +53,7 @@ impl Leader {
         self.publish();
     }
 
-    /// Batches that may leave do.
+    /// Proposes as many batches as the in-flight limit allows.
     fn send_flights(&mut self) {
         while let Some(flight) = self.proposer.next_flight() {
             let node = self.node.clone();
@@ -61,7 +61,7 @@ impl Leader {
         }
     }
 
-    /// Carries out one action; says what it led to at once.
+    /// Executes one action and returns the event that it causes immediately, if any.
     fn carry_out(&mut self, action: Action, fence: Option<&Fence>) -> Option<Event> {
         match action {
             Action::Propose(origin, proposal) => {
@@ -100,7 +100,8 @@ impl Leader {
     }
 }
 
-/// Takes events until it is over, at least one. What is left waits for the next slice.
+/// Processes at least one event, then more until `is_over`. The rest stay queued for the next
+/// slice.
 fn slice(
     events: &mut VecDeque<Event>,
     is_over: impl Fn() -> bool,
@@ -126,25 +127,25 @@ mod tests {
     use super::*;
     use crate::leader::types::event::SessionId;
 
-    /// A leader once kept the lock for a whole turn: with much to do it was not heard of for
-    /// longer than an election timeout, and lost its office by working.
+    /// A leader that holds the lock for a whole long pass can miss its heartbeats and lose
+    /// leadership.
     #[test]
     fn long_turn_is_cut_and_loses_nothing() {
         let closed = |id| Event::SessionClosed { session_id: SessionId(id) };
         let mut events: VecDeque<Event> = (0..5).map(closed).collect();
         let step = |event| match event {
             Event::SessionClosed { session_id } => vec![Action::Close(session_id)],
-            other => panic!("nobody said {other:?}"),
+            other => panic!("unexpected event {other:?}"),
         };
         let mut slices = Vec::new();
         while !events.is_empty() {
             slices.push(slice(&mut events, || true, step));
         }
         let close = |id| vec![Action::Close(SessionId(id))];
-        assert_eq!(slices, (0..5).map(close).collect::<Vec<_>>(), "one a slice when time is up");
+        assert_eq!(slices, (0..5).map(close).collect::<Vec<_>>(), "one event per expired slice");
 
         let mut events: VecDeque<Event> = (0..5).map(closed).collect();
-        assert_eq!(slice(&mut events, || false, step), slices.concat(), "all of them otherwise");
+        assert_eq!(slice(&mut events, || false, step), slices.concat(), "all events in one slice");
         assert!(events.is_empty());
     }
 }

@@ -1,5 +1,5 @@
-//! Taking and losing office: from the node's leadership to the core's term, and on to what the
-//! edges may act on. A term is assumed completely or not at all. Next: `propose.rs`.
+//! Follows the Raft node's leadership: starts and ends the core's term, checks the quorum, and
+//! publishes the result to the API layer. A term starts only once all earlier entries are applied.
 
 use std::time::Duration;
 
@@ -11,19 +11,19 @@ use crate::leader::types::event::Event;
 use crate::leader::{Assumed, Job, Leader};
 use crate::machine::Replica;
 
-/// How long batches in flight are waited for when the loop ends.
+/// Time to wait for batches in flight at shutdown.
 const LANDING: Duration = Duration::from_secs(1);
 
-/// Whether a quorum follows this leader, by what was seen at each tick.
+/// Checks on each tick that a quorum still acknowledges this leader.
 #[derive(Debug, Default)]
 pub(crate) struct Following {
     was_heard: bool,
 }
 
 impl Following {
-    /// With the time since a quorum last acknowledged this leader, if it leads. One look that
-    /// finds it silent proves nothing: on a busy machine the acknowledgements wait unread for
-    /// the same processors as this loop. They were read by the next one, if there were any.
+    /// Returns whether there is a quorum, given the time since its last acknowledgement (`None` on
+    /// a follower). One late check is tolerated: on a busy machine, acknowledgements may be waiting
+    /// unread for the same CPUs as this loop, and are processed by the next tick.
     pub(super) fn look(&mut self, acknowledged: Option<Duration>, timeout: Duration) -> bool {
         let is_heard = acknowledged.is_some_and(|since| since <= timeout);
         let was_heard = std::mem::replace(&mut self.was_heard, is_heard);
@@ -36,7 +36,7 @@ impl Leader {
         let now = *self.raft.borrow_and_update();
         let is_over = |term| now != NodeLeadership::Leading { term };
         if self.core.term().is_some_and(is_over) {
-            // Any change of term ends the old one completely.
+            // Any term change discards the old term's state, even if this master leads again.
             self.sink = None;
             events.push(Event::OfficeLost);
             events.extend(self.proposer.lose_office());
@@ -44,7 +44,7 @@ impl Leader {
         self.assume();
     }
 
-    /// Begins to assume the node's term, unless that is under way or done.
+    /// Starts to assume the node's term, unless that is in progress or done.
     pub(crate) fn assume(&mut self) {
         let NodeLeadership::Leading { term } = *self.raft.borrow() else { return };
         if self.assuming.is_some() || self.core.term() == Some(term) {
@@ -68,7 +68,7 @@ impl Leader {
         let is_leading = *self.raft.borrow() == NodeLeadership::Leading { term };
         match assumed {
             Ok((clock, sink)) if is_leading => {
-                tracing::info!(%term, "leads");
+                tracing::info!(%term, "became leader");
                 self.sink = Some(sink);
                 // A new leader was just acknowledged by a quorum.
                 self.has_quorum = true;
@@ -77,29 +77,29 @@ impl Leader {
             }
             Ok(_) => self.assume(),
             Err(error) => {
-                tracing::debug!(%term, %error, "the term was not assumed");
+                tracing::debug!(%term, %error, "cannot assume leadership");
                 if !is_leading {
-                    // A later term may be waiting; the same one is tried again at the next tick.
+                    // A later term may be pending. The same term is retried on the next tick.
                     self.assume();
                 }
             }
         }
     }
 
-    /// Takes note of the time since a quorum last acknowledged this leader, if it leads.
+    /// Updates the quorum status from the time since the last acknowledgement, and logs changes.
     pub(crate) fn look_for_quorum(&mut self, acknowledged: Option<Duration>) {
         let has_quorum = self.following.look(acknowledged, self.config.election_timeout_max);
         let had_quorum = std::mem::replace(&mut self.has_quorum, has_quorum);
-        // The end of a term has a line of its own.
+        // The end of a term is logged elsewhere.
         let Some((term, silent)) = self.core.term().zip(acknowledged) else { return };
         if had_quorum && !has_quorum {
-            tracing::warn!(%term, ?silent, "no majority of the masters answers: nothing is served");
+            tracing::warn!(%term, ?silent, "lost contact with a quorum; not serving requests");
         } else if has_quorum && !had_quorum {
-            tracing::info!(%term, "a majority of the masters answers again");
+            tracing::info!(%term, "regained contact with a quorum");
         }
     }
 
-    /// Tells the edges who leads.
+    /// Publishes the leadership to the API layer.
     pub(super) fn publish(&self) {
         let now = match *self.raft.borrow() {
             NodeLeadership::Leading { term } if self.core.term() == Some(term) => {
@@ -135,14 +135,14 @@ impl Leader {
     }
 }
 
-/// The end.
+/// Shutdown.
 impl Leader {
-    /// Ends every stream after what was sent, and answers everybody.
+    /// Closes all streams after their queued messages and answers all pending calls.
     pub(crate) async fn end(mut self) {
         self.sink = None;
         let mut events = vec![Event::OfficeLost];
         events.extend(self.proposer.lose_office());
-        // Who took over stays known: requests are still sent there.
+        // Keep a known successor, so that requests are still redirected to it.
         self.leadership.send_if_modified(|known| match known {
             Leadership::Leading { .. } => {
                 *known = Leadership::Unknown;
@@ -164,7 +164,7 @@ impl Leader {
             }
         };
         if tokio::time::timeout(LANDING, landing).await.is_err() {
-            tracing::warn!("batches were still in flight at the end");
+            tracing::warn!("shutting down with batches still in flight");
         }
         self.waiting.end();
         self.reading.shutdown().await;
@@ -181,11 +181,11 @@ mod tests {
         let (timeout, soon, late) =
             (Duration::from_millis(600), Duration::from_millis(50), Duration::from_millis(700));
         let mut following = Following::default();
-        assert!(!following.look(Some(late), timeout), "it was never heard");
+        assert!(!following.look(Some(late), timeout), "no timely acknowledgement yet");
         assert!(following.look(Some(soon), timeout));
-        assert!(following.look(Some(late), timeout), "the acknowledgement may wait unread");
+        assert!(following.look(Some(late), timeout), "one late check is tolerated");
         assert!(!following.look(Some(late), timeout));
         assert!(following.look(Some(soon), timeout));
-        assert!(!following.look(None, timeout), "who does not lead is not followed");
+        assert!(!following.look(None, timeout), "a follower has no quorum");
     }
 }

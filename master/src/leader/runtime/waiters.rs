@@ -1,5 +1,5 @@
-//! Who waits for an answer in this process: operators, schedulers, and those who wait for an
-//! operation's end. Each is answered exactly once. Must not decide what. Next: `mod.rs`.
+//! Holds the reply channels of pending operator calls, scheduler calls and waits for operations.
+//! Each is answered exactly once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,21 +14,21 @@ use crate::leader::types::request::{Granted, NotSettled, ProposeFailure, Refusal
 use crate::leader::types::scheduler::{SchedulerEvent, SchedulerRefusal};
 use crate::state::operations::OperationRecord;
 
-/// How long a caller waits for a proposal; then its outcome counts as unknown.
+/// Time after which a caller stops waiting for a proposal and its outcome counts as unknown.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answer = Result<Granted, Refusal>;
 type End = Result<OperationRecord, NotSettled>;
-/// A scheduler's stream, once it is subscribed.
+/// The result of SUBSCRIBE: the scheduler's event stream.
 pub(crate) type Subscribed = Result<mpsc::Receiver<SchedulerEvent>, SchedulerRefusal>;
 
-/// The other ends of answers.
+/// All pending reply channels.
 #[derive(Default)]
 pub(crate) struct Waiting {
     calls: BTreeMap<CallId, Caller>,
     waiters: BTreeMap<WaiterId, (OperationId, oneshot::Sender<End>)>,
     asks: BTreeMap<AskId, Asker>,
-    /// Answered within the turn in which they came.
+    /// Explain requests, which are answered in the pass that receives them.
     questions: BTreeMap<AskId, oneshot::Sender<Findings>>,
     tickets: u64,
 }
@@ -37,20 +37,20 @@ struct Asker {
     reply: AskReply,
     since: Instant,
     is_proposed: bool,
-    /// Once an ACCEPT is proposed.
+    /// Set once an ACCEPT is proposed.
     operation_id: Option<OperationId>,
 }
 
-/// How a scheduler hears what became of its call.
+/// The reply channel of a scheduler call.
 pub(crate) enum AskReply {
-    /// With the stream that is ready for it.
+    /// SUBSCRIBE, with the stream to return on success.
     Subscribe(mpsc::Receiver<SchedulerEvent>, oneshot::Sender<Subscribed>),
-    /// With nothing more.
+    /// Any other call.
     Call(oneshot::Sender<Result<(), SchedulerRefusal>>),
 }
 
 impl AskReply {
-    /// A scheduler that has gone is nobody's loss.
+    /// Sends the reply. The scheduler may have dropped the receiver.
     fn send(self, answer: Result<(), SchedulerRefusal>) {
         match self {
             Self::Subscribe(stream, reply) => drop(reply.send(answer.map(|()| stream))),
@@ -63,7 +63,7 @@ struct Caller {
     reply: oneshot::Sender<Answer>,
     since: Instant,
     is_proposed: bool,
-    /// Once an operation or a transaction is proposed.
+    /// Set once an operation or a transaction is proposed.
     operation_id: Option<OperationId>,
 }
 
@@ -105,7 +105,7 @@ impl Waiting {
         self.tickets
     }
 
-    /// From here on the outcome of a call may be unknown.
+    /// Marks a call as proposed. From then on, its outcome may be unknown.
     pub(crate) fn proposed(&mut self, origin: &Origin, operation_id: Option<OperationId>) {
         match origin {
             Origin::Subscribe(ask_id)
@@ -135,7 +135,8 @@ impl Waiting {
         }
     }
 
-    /// A caller that has gone is nobody's loss: the operation stands or not without it.
+    /// Answers a call. The caller may have dropped the receiver, which does not affect the
+    /// operation.
     pub(crate) fn answer(&mut self, call_id: CallId, answer: Answer) {
         if let Some(caller) = self.calls.remove(&call_id) {
             drop(caller.reply.send(answer));
@@ -160,7 +161,7 @@ impl Waiting {
         }
     }
 
-    /// Answers callers that have waited too long for a quorum, and forgets those who went.
+    /// Times out calls that waited too long for a quorum, and drops cancelled waits.
     pub(crate) fn sweep(&mut self) -> Vec<Event> {
         let is_late = |caller: &Caller| caller.is_proposed && caller.since.elapsed() > CALL_TIMEOUT;
         let late: Vec<CallId> =
@@ -183,7 +184,7 @@ impl Waiting {
         ended.collect()
     }
 
-    /// Answers everybody who is left.
+    /// Fails all remaining calls.
     pub(crate) fn end(&mut self) {
         std::mem::take(&mut self.calls).into_values().for_each(Caller::give_up);
         std::mem::take(&mut self.asks).into_values().for_each(Asker::give_up);
@@ -204,7 +205,7 @@ impl Caller {
 }
 
 impl Asker {
-    /// Every call but an ACCEPT may be made again, whatever became of it.
+    /// Fails the call. Every call except ACCEPT is safe to retry, whatever its outcome.
     fn give_up(self) {
         let failure = match self.operation_id {
             operation_id @ Some(_) => ProposeFailure::Unknown { operation_id },

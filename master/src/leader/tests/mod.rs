@@ -1,4 +1,5 @@
-//! The event loop over a real node: one master, its log on a disk, and an agent played by hand.
+//! Tests the event loop against a real Raft node with an on-disk log and a scripted agent.
+//! `requests.rs` covers operator requests, and `schedulers.rs` covers schedulers.
 
 mod requests;
 mod schedulers;
@@ -97,7 +98,7 @@ fn leads(leadership: &Leadership) -> bool {
     matches!(leadership, Leadership::Leading { .. })
 }
 
-/// The one of several masters that leads first, by position.
+/// Returns the index of the first master that becomes leader.
 async fn leader(masters: &[Master]) -> usize {
     let waits = masters.iter().map(|master| {
         let mut changes = master.handle.leadership_changes();
@@ -108,16 +109,16 @@ async fn leader(masters: &[Master]) -> usize {
     position
 }
 
-/// An address that nobody listens on: a master keeps its own over a restart.
+/// Returns an unused address. A master keeps its address across restarts.
 fn free_address() -> String {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
 
 async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(DEADLINE, future).await.expect("nothing here takes that long")
+    tokio::time::timeout(DEADLINE, future).await.expect("timed out")
 }
 
-/// An agent's end of a session: what it says goes straight in, what it hears comes out.
+/// The agent's end of a session, connected directly to the leader.
 struct Agent {
     id: AgentId,
     say: mpsc::UnboundedSender<AgentMessage>,
@@ -233,7 +234,7 @@ async fn operation_from_call_to_confirmation_and_over_a_restart() {
     assert_eq!(within(settled).await.unwrap().state, OperationState::Finished);
     assert_eq!(agent.next().await, MasterMessage::Acknowledge { upto: Seq(1) });
 
-    // The second is committed and never carried out before the master goes.
+    // The second operation is committed but not executed before the master stops.
     let second = master.call(&agent.id, reserve(3)).await.unwrap();
     let view = within(master.handle.view(Consistency::Linearizable)).await.unwrap();
     assert!(view.is_connected(&agent.id) && view.has_returned(&agent.id));
@@ -249,7 +250,7 @@ async fn operation_from_call_to_confirmation_and_over_a_restart() {
     assert_eq!(view.state.agent(&agent.id).unwrap().total, before);
     assert!(!view.has_returned(&agent.id));
 
-    // Calls on an agent that is not back yet are served; it gets everything when it comes.
+    // Calls succeed before the agent re-registers, and it gets all orders when it does.
     master.call(&agent.id, reserve(1)).await.unwrap();
     let mut back = Agent::register(&master, &[reserve(2)]).await;
     assert_eq!(back.id, agent.id);
@@ -268,12 +269,12 @@ async fn refusals_write_nothing() {
     let applied = master.node.status().applied;
     match master.call(&agent.id, reserve(1001)).await {
         Err(Refusal::Rejected(Rejection::Insufficient { .. })) => {}
-        other => panic!("not refused: {other:?}"),
+        other => panic!("not rejected: {other:?}"),
     }
     let nobody = AgentId::parse("nobody").unwrap();
     match master.call(&nobody, reserve(1)).await {
         Err(Refusal::Rejected(Rejection::UnknownAgent { .. })) => {}
-        other => panic!("not refused: {other:?}"),
+        other => panic!("not rejected: {other:?}"),
     }
     let unknown = OperationId::parse("9-9").unwrap();
     let end = within(master.handle.settled(&unknown, DEADLINE)).await;
@@ -303,7 +304,7 @@ async fn concurrent_calls_share_entries() {
     master.stop().await;
 }
 
-/// A call that is waiting when the master stops is answered.
+/// A pending call is answered when the master stops.
 #[tokio::test]
 async fn nobody_is_left_without_an_answer() {
     let folder = tempfile::tempdir().unwrap();
@@ -313,7 +314,7 @@ async fn nobody_is_left_without_an_answer() {
     let handle = master.handle.clone();
     let waiting =
         tokio::spawn(async move { handle.settled(&accepted.operation_id, DEADLINE).await });
-    // The wait is in the inbox before the shutdown, or it finds the loop gone: both are answered.
+    // The wait is answered whether it reaches the inbox before or after the shutdown.
     tokio::task::yield_now().await;
     within(master.handle.shutdown()).await;
     assert_eq!(within(waiting).await.unwrap(), Err(NotSettled::LeadershipLost));
@@ -351,7 +352,7 @@ async fn another_master_goes_on() {
     let second = &masters[leader(&masters).await];
     let Leadership::Leading { term: later } = second.handle.leadership() else { panic!("lost") };
     assert!(later > term);
-    // A call on an agent that is not back yet; then it comes back without having done anything.
+    // Make a call before the agent re-registers. It then returns with no order applied.
     second.call(&agent.id, reserve(3)).await.unwrap();
     let mut back = Agent::register(second, &[]).await;
     assert_eq!(back.id, agent.id);
@@ -363,13 +364,13 @@ async fn another_master_goes_on() {
     let end = within(second.handle.settled(&accepted.operation_id, DEADLINE)).await.unwrap();
     assert_eq!(end.state, OperationState::Finished);
 
-    // Every master keeps the cluster's name on its disk, for the handshake with its peers.
+    // Every master persists the cluster id for the peer handshake.
     let cluster_id = second.node.read(|replica| replica.state().cluster_id().cloned()).unwrap();
     for master in &masters {
         let mut applied = master.handle.leadership_changes();
         within(async {
             while master.node.cluster_id().as_deref() != Some(cluster_id.as_str()) {
-                // The loop stores it at a tick; a tick follows whatever happens.
+                // The loop stores it on its next tick.
                 drop(tokio::time::timeout(TICK, applied.changed()).await);
             }
         })

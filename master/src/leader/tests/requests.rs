@@ -1,4 +1,4 @@
-//! Keys, conditions, transactions and dry runs over a real node.
+//! Tests idempotency keys, preconditions, transactions and dry runs against a real Raft node.
 
 use resources::types::id::OperationId;
 
@@ -28,8 +28,8 @@ fn together(operations: Vec<(&AgentId, Operation)>) -> Transaction {
     }
 }
 
-/// The answer of a call may be lost with its master: whoever asks again under the same key hears
-/// of the same operation, from the snapshot and the log of the next one.
+/// A response may be lost when its master stops. A retry with the same key gets the same outcome,
+/// recovered from the snapshot and the log.
 #[tokio::test]
 async fn r07_key_survives_a_restart() {
     let folder = tempfile::tempdir().unwrap();
@@ -59,7 +59,7 @@ async fn r07_key_survives_a_restart() {
     master.stop().await;
 }
 
-/// One entry for all of it, orders in their order, and a state that says how it ended.
+/// A transaction takes one entry, sends its orders in sequence, and records its outcome.
 #[tokio::test]
 async fn transaction_from_call_to_end() {
     let folder = tempfile::tempdir().unwrap();
@@ -91,7 +91,7 @@ async fn transaction_from_call_to_end() {
     master.stop().await;
 }
 
-/// Neither a refused transaction nor a dry run writes anything.
+/// Neither a rejected transaction nor a dry run writes to the log.
 #[tokio::test]
 async fn what_is_refused_or_tried_writes_nothing() {
     let folder = tempfile::tempdir().unwrap();
@@ -104,7 +104,7 @@ async fn what_is_refused_or_tried_writes_nothing() {
     assert_eq!(tried.failing[0].position, Some(1));
     match within(master.handle.transact(too_much)).await {
         Err(Refusal::Rejected(Rejection::Member { position: 1, .. })) => {}
-        other => panic!("not refused: {other:?}"),
+        other => panic!("not rejected: {other:?}"),
     }
     let mut call = keyed(&agent.id, "k", reserve(2));
     let tried = within(master.handle.dry_run(&Request::Operate(call.clone()))).await.unwrap();
@@ -115,7 +115,7 @@ async fn what_is_refused_or_tried_writes_nothing() {
     call.if_version = Some(version + 1);
     match within(master.handle.execute(call.clone())).await {
         Err(Refusal::Rejected(Rejection::VersionMoved { found, .. })) => assert_eq!(found, version),
-        other => panic!("not refused: {other:?}"),
+        other => panic!("not rejected: {other:?}"),
     }
     assert_eq!(master.node.status().applied, applied);
     call.if_version = Some(version);
@@ -124,7 +124,7 @@ async fn what_is_refused_or_tried_writes_nothing() {
     master.stop().await;
 }
 
-/// A fault is no answer of the leader: the log finds it, and raises the alarm.
+/// The leader proposes a call that breaks an invariant, so that `apply` raises the alarm.
 #[test]
 fn broken_invariant_is_for_the_log_to_find() {
     use crate::leader::core::Core;

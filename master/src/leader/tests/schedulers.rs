@@ -1,4 +1,4 @@
-//! Schedulers over a real node: offers, an ACCEPT down to its agent, a lost stream, a restart.
+//! Tests offers, ACCEPT, disconnection and restart of schedulers against a real Raft node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -140,7 +140,7 @@ async fn from_offer_to_status_and_over_a_restart() {
     scheduler.call(&master, accept(&offers, vec![launch("t1")])).await.unwrap();
     assert_eq!(agent.orders().await.len(), 1);
     agent.say.send(running(&scheduler.id, "t1")).unwrap();
-    // What is left may be offered before or after.
+    // The remaining resources may be offered before or after the status arrives.
     let status = loop {
         match within(scheduler.events.recv()).await {
             Some(SchedulerEvent::Offers(_)) => {}
@@ -151,7 +151,8 @@ async fn from_offer_to_status_and_over_a_restart() {
     assert!(matches!(&status, Notice::Task(status) if status.state == TaskState::Running));
     within(until(&master, || master.handle.counts().offers.accepted == 1)).await;
 
-    // The stream ends cleanly with the master; the next one knows framework and task at once.
+    // The stream closes cleanly at shutdown. The restarted master knows the framework and the task
+    // at once.
     master.stop().await;
     while within(scheduler.events.recv()).await.is_some() {}
     let master = Master::start_on(folder.path(), &address).await;
@@ -162,14 +163,14 @@ async fn from_offer_to_status_and_over_a_restart() {
     back.call(&master, Ask::Reconcile(Vec::new())).await.unwrap();
     assert_eq!(back.status().await.state, TaskState::Running);
 
-    // The old offer is void, and the task is known by the id that a repeat has.
+    // The old offer is invalid, but the retry still reports the running task by its id.
     back.call(&master, accept(&offers, vec![launch("t1"), launch("t2")])).await.unwrap();
     assert_eq!(back.status().await.state, TaskState::Running);
     assert_eq!(back.status().await.state, TaskState::Lost);
     master.stop().await;
 }
 
-/// A scheduler that goes away is away for the log too, and its offers are nobody's.
+/// A dropped stream disconnects the framework in the state and frees its offers.
 #[tokio::test]
 async fn dropped_stream_is_a_departure() {
     let folder = tempfile::tempdir().unwrap();
@@ -192,7 +193,7 @@ async fn dropped_stream_is_a_departure() {
     master.stop().await;
 }
 
-/// Looks again after each tick.
+/// Polls a condition after each tick.
 async fn until(master: &Master, holds: impl Fn() -> bool) {
     let mut leadership = master.handle.leadership_changes();
     while !holds() {

@@ -1,6 +1,5 @@
-//! Offer constraints as a framework gave them, as the allocator evaluates them. Edge and leader
-//! both read them here: the one to refuse what has no meaning, the other to obey. Pure, but it
-//! names the wire, which the allocator must not. Next: `../allocator/constraints.rs`.
+//! Decodes a framework's offer constraints from protobuf into the allocator's types. The API uses
+//! it for validation and the leader for allocation, which keeps protobuf out of the allocator.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +17,11 @@ use crate::allocator::frameworks::constraints::{
     Constraint, Constraints, Pattern, Predicate, Selector,
 };
 
-/// The constraints per role. A role without an entry is not constrained.
+/// Decodes the constraints per role. A role without an entry is unconstrained.
 ///
 /// # Errors
-/// The first part without meaning: bytes that are no message, a role that is none, a pattern
-/// that does not parse or is too large, a constraint that says nothing.
+/// Returns the first problem: a malformed message, an invalid role, an invalid or oversized
+/// pattern, or an empty constraint.
 pub fn offer_constraints(given: &Opaque) -> Result<BTreeMap<Role, Constraints>, String> {
     let wire = OfferConstraints::decode(given.as_bytes()).map_err(|error| error.to_string())?;
     let mut constraints = BTreeMap::new();
@@ -42,8 +41,8 @@ pub fn offer_constraints(given: &Opaque) -> Result<BTreeMap<Role, Constraints>, 
 
 fn constraint(wire: AttributeConstraint) -> Result<Constraint, String> {
     let AttributeConstraint { selector, predicate } = wire;
-    let selector = selector.selector.ok_or("a selector selects nothing")?;
-    let predicate = predicate.predicate.ok_or("a predicate says nothing")?;
+    let selector = selector.selector.ok_or("a constraint has an empty selector")?;
+    let predicate = predicate.predicate.ok_or("a constraint has an empty predicate")?;
     Ok(Constraint { selector: self::selector(selector)?, predicate: self::predicate(predicate)? })
 }
 

@@ -1,5 +1,4 @@
-//! Proposals and actions on one line each: what logs and golden scripts show.
-//! Next: `core.rs`.
+//! Formats proposals and actions on one line each, for logs and golden scripts.
 
 use std::fmt;
 

@@ -1,5 +1,4 @@
-//! What happens to a leader and what it orders, as data: the vocabulary between the pure core
-//! and its shell. Must not know channels or consensus. Next: `request.rs`, `scheduler.rs`.
+//! The events that the core receives and the actions that it returns.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -42,53 +41,53 @@ macro_rules! tickets {
 }
 
 tickets! {
-    /// A call that waits for its answer; this process only.
+    /// Identifies a pending operator call within this process.
     CallId "c";
-    /// Somebody who waits for the end of an operation; this process only.
+    /// Identifies a wait for an operation within this process.
     WaiterId "w";
-    /// One stream of one agent; this process only.
+    /// Identifies an agent stream within this process.
     SessionId "s";
-    /// A call of or about a framework that waits for its answer; this process only.
+    /// Identifies a pending scheduler call or explain request within this process.
     AskId "a";
 }
 
-/// Who is told what a proposal came to.
+/// The origin of a proposal, which receives its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
-    /// A caller.
+    /// An operator call.
     Call(CallId),
     /// A registering session.
     Session(SessionId),
-    /// What an agent reported.
+    /// An agent's order confirmations.
     Report(AgentId),
-    /// What an agent said of tasks.
+    /// An agent's task status updates.
     Tasks(AgentId),
-    /// A scheduler that subscribes.
+    /// A SUBSCRIBE call.
     Subscribe(AskId),
-    /// A scheduler whose call is answered once it is applied.
+    /// A scheduler call that is answered once it is applied.
     Ask(AskId),
-    /// A scheduler that wants offers for other roles; answered likewise.
+    /// A SUPPRESS or REVIVE call, also answered once it is applied.
     Suppress(AskId, FrameworkId),
-    /// A scheduler that uses offers.
+    /// An ACCEPT call.
     Accept(AskId),
-    /// Frameworks whose streams ended.
+    /// The disconnection of frameworks whose streams closed.
     Departures,
-    /// Agents that were silent for some time.
+    /// The departure of silent agents.
     Absences,
-    /// Whether an agent is there, or has anything left to run.
+    /// An agent's return, unreachability or completed drain.
     Presence(AgentId),
-    /// An agent that leaves.
+    /// An agent's unregistration.
     Farewell(SessionId),
-    /// A framework that was away for too long.
+    /// The removal of a framework after its failover timeout.
     Removal(FrameworkId),
-    /// Nobody: announcements are made again by the next leader.
+    /// The leader itself, which does not need the outcome.
     Nobody,
 }
 
-/// What the core wants in the log. Ids and times are added where it is stamped.
+/// A command that the core wants to propose. The proposer adds ids and timestamps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proposal {
-    /// Name the cluster.
+    /// Assign the cluster id.
     FormCluster,
     /// Announce the leader.
     TakeOffice,
@@ -96,192 +95,192 @@ pub enum Proposal {
     Register {
         /// Authenticated identity of the agent.
         principal: Option<Principal>,
-        /// Its address.
+        /// The agent's source address.
         source: SourceAddr,
-        /// What it says.
+        /// The registration message.
         registration: Box<Registration>,
     },
-    /// Carry out a call or a transaction.
+    /// Execute an operator request.
     Request(Box<Request>),
-    /// Use offers, under a fresh name.
+    /// Accept offers, under a new operation id.
     Accept {
         /// Authenticated identity of the scheduler.
         principal: Option<Principal>,
-        /// From where.
+        /// The scheduler's source address.
         source: SourceAddr,
-        /// What is accepted.
+        /// The offered resources and the steps.
         accept: Box<Accept>,
     },
-    /// Destroy a volume whose time in the trash is over, under a fresh name.
+    /// Destroy a volume whose time in the trash has expired, under a new operation id.
     EmptyTrash {
-        /// Where.
+        /// The volume's agent.
         agent_id: AgentId,
-        /// Which.
+        /// The volume to destroy.
         volume: VolumeName,
-        /// The time that is over.
+        /// The deadline that expired.
         until: Timestamp,
     },
-    /// Do what leases and purges ask for, under a fresh name.
+    /// Reclaim resources for expired leases and purges, under a new operation id.
     Reclaim {
-        /// Where.
+        /// The agent to reclaim from.
         agent_id: AgentId,
     },
-    /// Carry out an operator's command that needs no name of a leader.
+    /// Execute an administrative command, which needs no operation id.
     Administer(Box<Administration>),
-    /// A command that needs no name of a leader.
+    /// Any other command that needs no operation id.
     Plain {
-        /// Authenticated identity of whoever asked.
+        /// Authenticated identity of the caller.
         principal: Option<Principal>,
-        /// From where; none when the leader itself asks.
+        /// The caller's source address, or `None` for the leader itself.
         source: Option<SourceAddr>,
         /// The command.
         kind: Box<CommandKind>,
     },
-    /// An agent's reports of a tick.
+    /// Confirm an agent's orders.
     Confirm {
-        /// Who.
+        /// The reporting agent.
         agent_id: AgentId,
-        /// Cumulative.
+        /// All orders up to this sequence number were processed.
         upto: Seq,
-        /// Failed ones.
+        /// The failed orders, with their errors.
         exceptions: BTreeMap<Seq, String>,
     },
-    /// How an agent differs from the log.
+    /// Record how an agent differs from the log.
     RecordDivergence {
-        /// Who.
+        /// The diverged agent.
         agent_id: AgentId,
-        /// What it holds and the log does not know.
+        /// Resources on the agent that the log lacks.
         foreign: Vec<Resource>,
-        /// What the log knows and it does not hold.
+        /// Resources in the log that the agent lacks.
         missing: Vec<Resource>,
-        /// What it told.
+        /// The state that the agent reported.
         held: Held,
     },
-    /// Something that an operator must look at.
+    /// Raise an alarm for operators.
     RaiseAlarm {
-        /// Whom it is about, if it is one agent.
+        /// The affected agent, if there is exactly one.
         agent_id: Option<AgentId>,
-        /// What was seen.
+        /// The alarm message.
         text: String,
     },
 }
 
-/// What happened.
+/// An input to the core.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// This master leads the term and has applied everything before it.
+    /// This master became leader and has applied all entries of earlier terms.
     OfficeTaken {
-        /// Its term.
+        /// The new term.
         term: Term,
-        /// Wall time, for the statuses that the leader makes itself.
+        /// Wall time, for the statuses that the leader generates.
         wall: Timestamp,
     },
-    /// It leads no longer, or is about to stop.
+    /// This master lost leadership or is shutting down.
     OfficeLost,
-    /// A call came in.
+    /// An operator call arrived.
     CallArrived {
-        /// Its ticket.
+        /// The id to reply to.
         call_id: CallId,
         /// The call.
         request: Box<Request>,
     },
-    /// An operator gave a command.
+    /// An administrative command arrived.
     AdministrationArrived {
-        /// Its ticket.
+        /// The id to reply to.
         call_id: CallId,
         /// The command.
         administration: Box<Administration>,
     },
-    /// Somebody waits for the end of an operation.
+    /// A caller started to wait for an operation.
     WaitArrived {
-        /// Its ticket.
+        /// The id to reply to.
         waiter_id: WaiterId,
         /// The operation.
         operation_id: OperationId,
     },
-    /// And waits no longer.
+    /// A caller stopped waiting for an operation.
     WaitEnded {
-        /// Its ticket.
+        /// The id of the wait.
         waiter_id: WaiterId,
         /// The operation.
         operation_id: OperationId,
     },
-    /// A proposal is committed and applied.
+    /// A proposal was committed and applied.
     Decided {
-        /// Who asked.
+        /// The origin of the proposal.
         origin: Origin,
-        /// What it came to.
+        /// The result of applying it.
         response: Response,
     },
-    /// A proposal has no known outcome, or was never made.
+    /// A proposal was not made, or its outcome is unknown.
     Undecided {
-        /// Who asked.
+        /// The origin of the proposal.
         origin: Origin,
-        /// Why.
+        /// The cause.
         failure: ProposeFailure,
     },
-    /// An entry was applied; its effects in log order.
+    /// An entry was applied.
     Applied {
-        /// What it asks for.
+        /// The entry's effects, in log order.
         effects: Vec<Effect>,
     },
-    /// The read barrier that was asked for is over.
+    /// The requested read barrier completed.
     BarrierEnded {
-        /// Whether this master still led when it began.
+        /// Whether this master was still the leader when the barrier started.
         passed: bool,
     },
     /// An agent opened a stream.
     SessionOpened {
-        /// Its ticket.
+        /// The new session.
         session_id: SessionId,
         /// Authenticated identity.
         principal: Option<Principal>,
-        /// Its address.
+        /// The agent's source address.
         address: SourceAddr,
     },
-    /// An agent said something.
+    /// An agent sent a message.
     SessionSpoke {
-        /// Its ticket.
+        /// The agent's session.
         session_id: SessionId,
-        /// What.
+        /// The message.
         message: AgentMessage,
     },
-    /// A stream ended, or its queue ran over.
+    /// An agent stream closed or its queue overflowed.
     SessionClosed {
-        /// Its ticket.
+        /// The closed session.
         session_id: SessionId,
     },
-    /// A scheduler subscribes; its stream is open.
+    /// A SUBSCRIBE call arrived, and its stream is open.
     SubscribeArrived {
-        /// Its ticket.
+        /// The id to reply to.
         ask_id: AskId,
-        /// What it says.
+        /// The request.
         subscribing: Box<Subscribing>,
     },
-    /// A scheduler made another call.
+    /// Any other scheduler call arrived.
     AskArrived {
-        /// Its ticket.
+        /// The id to reply to.
         ask_id: AskId,
         /// The call.
         call: Box<SchedulerCall>,
     },
-    /// An operator asks why a framework gets no offers.
+    /// An operator asked why a framework gets no offers.
     QuestionArrived {
-        /// Their ticket.
+        /// The id to reply to.
         ask_id: AskId,
-        /// About which.
+        /// The framework and agents to check.
         question: Box<Question>,
     },
-    /// A scheduler's stream ended, or its queue ran over.
+    /// A scheduler stream closed or its queue overflowed.
     StreamEnded {
-        /// Its name.
+        /// The closed stream.
         stream_id: StreamId,
     },
-    /// Everything that was waiting has been taken in: time to act on it.
+    /// All pending input was delivered, so batched work can be flushed.
     InboxDrained,
-    /// Every master knows a higher feature level than the one in force.
+    /// All masters support a feature level above the active one.
     LevelKnown {
-        /// The highest that all of them know.
+        /// The highest level that all masters support.
         level: u32,
     },
     /// The public addresses of the masters, as the leader knows them now.
@@ -289,53 +288,52 @@ pub enum Event {
         /// `host:port`, in the order of the masters' ids.
         addresses: Vec<String>,
     },
-    /// Time passed.
+    /// The periodic timer fired.
     Ticked {
         /// Whether a quorum answered within the longest election timeout.
         has_quorum: bool,
     },
 }
 
-/// What the shell shall do, in this order.
+/// An output of the core. The runtime executes actions in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Put this into the batch being built.
+    /// Add a proposal to the next batch.
     Propose(Origin, Proposal),
-    /// Answer a call.
+    /// Answer an operator call.
     Answer(CallId, Result<Granted, Refusal>),
-    /// Answer somebody who waits.
+    /// Answer a wait for an operation.
     AnswerWait(WaiterId, Box<Result<OperationRecord, NotSettled>>),
-    /// Say this to an agent.
+    /// Send a message to an agent.
     Send(SessionId, Box<MasterMessage>),
-    /// End a stream after what was sent.
+    /// Close an agent stream after its queued messages.
     Close(SessionId),
-    /// Begin a read barrier.
+    /// Start a read barrier.
     StartBarrier,
     /// Answer a scheduler's call.
     AnswerAsk(AskId, Result<(), SchedulerRefusal>),
-    /// Tell an operator why a framework gets no offers.
+    /// Answer an explain request.
     AnswerQuestion(AskId, Findings),
-    /// Say this to a scheduler.
+    /// Send an event to a scheduler.
     Say(StreamId, Box<SchedulerEvent>),
-    /// End a scheduler's stream after what was said.
+    /// Close a scheduler stream after its queued events.
     EndStream(StreamId),
 }
 
 /// An agent's live session, as readers see it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionView {
-    /// When it went live, in the leader's cluster time.
+    /// Cluster time at which the session became live.
     pub connected_at: Timestamp,
-    /// Where it comes from.
+    /// The agent's source address.
     pub address: SourceAddr,
 }
 
-/// Who is connected to this leader, and who has been.
-/// A copy shares it.
+/// The agents that are or were connected to this leader. Clones share structure.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionViews {
     /// Live sessions.
     pub live: Trie<AgentId, SessionView>,
-    /// Agents that came back under this leader, live or not.
+    /// Agents that have registered with this leader, live or not.
     pub returned: Trie<AgentId, ()>,
 }

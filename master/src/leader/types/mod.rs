@@ -1,4 +1,10 @@
-//! Types.
+//! Plain data types shared by the core, the runtime and the API layer.
+//!
+//! - `event.rs`: the core's events, actions and proposals
+//! - `request.rs`: operator requests, replies and errors
+//! - `scheduler.rs`: scheduler calls, events and offers
+//! - `constraints.rs`: decodes offer constraints
+//! - `display.rs`: one-line formatting for logs and golden scripts
 
 pub mod constraints;
 mod display;

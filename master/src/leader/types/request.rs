@@ -1,5 +1,4 @@
-//! Mutating calls of operators: what each asks, what it comes to, and why it does not. Must not
-//! know channels or consensus. Next: `scheduler.rs`.
+//! Mutating operator requests, with their replies and errors.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -24,117 +23,116 @@ use crate::state::operations::dry_run::{Asked, DryRun, FailedCheck, Together};
 use crate::state::operations::transactions::TransactionId;
 use crate::state::reservations::ownership::purges::PurgeId;
 
-/// A mutating call that passed form and authorisation.
+/// A validated and authorized call with one operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
-    /// Who asks.
+    /// The authenticated caller.
     pub principal: Option<Principal>,
-    /// From where.
+    /// The caller's address.
     pub source: SourceAddr,
-    /// The caller's own name for it: a repeat is answered and not executed again.
+    /// Idempotency key: a retry gets the stored outcome and is not executed again.
     pub key: Option<IdempotencyKey>,
-    /// The version of the agent that the caller saw: only then.
+    /// Precondition: the agent's resource version must equal this.
     pub if_version: Option<u64>,
-    /// On which agent.
+    /// The target agent.
     pub agent_id: AgentId,
-    /// What.
+    /// The operation to apply.
     pub operation: Operation,
 }
 
-/// Several operations, all or none, that passed form and authorisation.
+/// A validated and authorized group of operations that is applied atomically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// Who asks.
+    /// The authenticated caller.
     pub principal: Option<Principal>,
-    /// From where.
+    /// The caller's address.
     pub source: SourceAddr,
-    /// The caller's own name for it: a repeat is answered and not executed again.
+    /// Idempotency key: a retry gets the stored outcome and is not executed again.
     pub key: Option<IdempotencyKey>,
-    /// Versions of agents that the caller saw: only then. Also of agents without an operation.
+    /// Preconditions on resource versions. They may name agents without an operation.
     pub if_versions: BTreeMap<AgentId, u64>,
-    /// What, in order.
+    /// The operations, in order.
     pub operations: Vec<(AgentId, Operation)>,
 }
 
-/// A rule for the whole cluster that passed form and authorisation.
+/// A validated and authorized request to set a cluster-wide rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ruling {
-    /// Who asks.
+    /// The authenticated caller.
     pub principal: Option<Principal>,
-    /// From where.
+    /// The caller's address.
     pub source: SourceAddr,
-    /// The caller's own name for it: a repeat is answered and not executed again.
+    /// Idempotency key: a retry gets the stored outcome and is not executed again.
     pub key: Option<IdempotencyKey>,
-    /// What shall hold.
+    /// The rule to set.
     pub rule: Rule,
 }
 
-/// A command of an operator that passed form and authorisation, and that needs no name of a
-/// leader: what it comes to is the same when it is repeated.
+/// A validated and authorized administrative command. It is idempotent and needs no operation id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Administration {
-    /// Who asks.
+    /// The authenticated caller.
     pub principal: Option<Principal>,
-    /// From where.
+    /// The caller's address.
     pub source: SourceAddr,
-    /// The caller's own name for it: a repeat is answered and not executed again.
+    /// Idempotency key: a retry gets the stored outcome and is not executed again.
     pub key: Option<IdempotencyKey>,
-    /// Versions of agents that the caller saw: only then.
+    /// Preconditions on agents' resource versions.
     pub if_versions: BTreeMap<AgentId, u64>,
-    /// What.
+    /// The command to apply.
     pub kind: CommandKind,
 }
 
-/// What a caller asks for.
+/// An operator request that the leader checks before it proposes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// One operation.
     Operate(Call),
-    /// Several, all or none.
+    /// Several operations, applied atomically.
     Transact(Transaction),
     /// A rule for the whole cluster.
     Rule(Ruling),
 }
 
-/// A call is committed by a quorum and applied here.
+/// The reply to a call that was committed and applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Accepted {
-    /// The operation's name.
+    /// The id assigned to the operation.
     pub operation_id: OperationId,
-    /// The agent's version after it.
+    /// The agent's resource version after the operation.
     pub resource_version: u64,
 }
 
-/// A transaction is committed by a quorum and applied here, in one log entry.
+/// The reply to a transaction that was committed and applied in one log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionAccepted {
-    /// Its name.
+    /// The id assigned to the transaction.
     pub transaction_id: TransactionId,
-    /// The names of its operations, in order.
+    /// The ids of its operations, in order.
     pub operation_ids: Vec<OperationId>,
-    /// The versions of its agents after it.
+    /// The resource versions of its agents afterwards.
     pub versions: BTreeMap<AgentId, u64>,
 }
 
-/// What a request came to.
+/// The reply to a successful request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Granted {
-    /// One operation.
+    /// An operation was accepted.
     Operation(Accepted),
-    /// Several.
+    /// A transaction was accepted.
     Transaction(TransactionAccepted),
-    /// The rule holds.
+    /// The rule was set.
     Rule,
-    /// The purge has begun.
+    /// A purge started.
     Purge(PurgeId),
-    /// The change of the members is on record.
+    /// A membership change was recorded.
     Change(ChangeId),
-    /// It is done, and there is nothing to tell.
+    /// The command succeeded and has no result.
     Nothing,
 }
 
 impl Request {
-    /// The request as the state is asked about its operations. A rule has none.
+    /// Returns the request's operations and preconditions for validation. A rule has none.
     #[must_use]
     pub fn asked(&self) -> Asked<'_> {
         match self {
@@ -162,10 +160,10 @@ impl Request {
         }
     }
 
-    /// The rules of form alone, which no state can change.
+    /// Runs the checks that do not depend on the state.
     ///
     /// # Errors
-    /// The first one that is broken.
+    /// Returns the first failing check.
     pub(crate) fn check_form(&self) -> Result<(), Rejection> {
         match self {
             Self::Operate(_) | Self::Transact(_) => self.asked().check_form(),
@@ -173,10 +171,10 @@ impl Request {
         }
     }
 
-    /// The early check; `apply` repeats it.
+    /// Checks the request against the state before it is proposed. `apply` checks it again.
     ///
     /// # Errors
-    /// What `apply` would answer now.
+    /// Returns the rejection that `apply` would give now.
     pub(crate) fn check(&self, state: &State) -> Result<(), Rejection> {
         match self {
             Self::Operate(_) | Self::Transact(_) => state.check(&self.asked()),
@@ -184,7 +182,7 @@ impl Request {
         }
     }
 
-    /// What it would change on agents, or every check that it fails.
+    /// Returns the changes that the request would make, or all checks that it fails.
     pub(crate) fn dry_run(&self, state: &State) -> DryRun {
         match self {
             Self::Operate(_) | Self::Transact(_) => state.dry_run(&self.asked()),
@@ -196,7 +194,7 @@ impl Request {
         }
     }
 
-    /// Whether its outcome is kept for a repeat.
+    /// Returns whether the request has an idempotency key.
     pub(crate) const fn is_keyed(&self) -> bool {
         match self {
             Self::Operate(call) => call.key.is_some(),
@@ -206,19 +204,19 @@ impl Request {
     }
 }
 
-/// A call is not carried out, or nobody can say.
+/// A request failed, or its outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// The state says no.
+    /// The state rejected the request.
     #[error(transparent)]
     Rejected(Rejection),
-    /// There was no consensus on it.
+    /// The request did not reach consensus.
     #[error(transparent)]
     Propose(ProposeFailure),
 }
 
 impl Refusal {
-    /// Whether the same call may be made again as it is.
+    /// Returns whether the same call can be retried unchanged.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {
@@ -228,7 +226,7 @@ impl Refusal {
     }
 }
 
-/// No consensus on a call.
+/// The reason why a proposal did not reach consensus.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ProposeFailure {
     /// Nothing was proposed: another master leads.
@@ -240,19 +238,19 @@ pub enum ProposeFailure {
     /// Nothing was proposed: too many calls are waiting.
     #[error("too many calls are waiting")]
     Overloaded {
-        /// When to come again.
+        /// Suggested delay before a retry.
         retry_after: Duration,
     },
-    /// It was proposed; whether it will be committed is not known.
+    /// The call was proposed, and may or may not be committed.
     #[error("the outcome of {} is not known", subject(operation_id.as_ref()))]
     Unknown {
-        /// The operation to ask for; none of a call that makes none.
+        /// The operation to query, or `None` if the call creates none.
         operation_id: Option<OperationId>,
     },
 }
 
 impl ProposeFailure {
-    /// Whether nothing was proposed, so that the same call may be made again.
+    /// Returns whether the same call can be retried safely.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {
@@ -262,16 +260,16 @@ impl ProposeFailure {
     }
 }
 
-/// The end of an operation could not be waited for.
+/// The reason why a wait for an operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NotSettled {
-    /// Nothing is known of such an operation.
+    /// The operation is unknown.
     #[error("no operation of this id is known")]
     UnknownOperation,
-    /// It is still pending after the given time.
+    /// The operation was still pending at the timeout.
     #[error("the operation is still pending")]
     Timeout,
-    /// This master no longer leads; the operation goes on.
+    /// This master lost leadership. The operation continues.
     #[error("this master no longer leads")]
     LeadershipLost,
 }
@@ -281,7 +279,7 @@ fn subject(operation_id: Option<&OperationId>) -> String {
 }
 
 impl Administration {
-    /// A command that this master gives by itself.
+    /// Creates a command that this master issues on its own behalf.
     pub fn own(kind: CommandKind) -> Self {
         let source = SourceAddr("master".into());
         Self { principal: None, source, key: None, if_versions: BTreeMap::new(), kind }

@@ -1,6 +1,5 @@
-//! What schedulers ask of a leader and what they hear, as data. Whatever can be said about a
-//! call without a look at offers and sessions was checked by the edge. Must not know HTTP.
-//! Next: `core.rs`.
+//! Scheduler calls and events, independent of HTTP. The API layer has already run every check that
+//! needs no offers or sessions.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -30,171 +29,170 @@ use super::request::ProposeFailure;
 use crate::state::command::accept::Step;
 use crate::state::command::{Notice, SourceAddr, Subscription};
 
-/// SUBSCRIBE that passed form and authorisation.
+/// A validated and authorized SUBSCRIBE call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscribing {
-    /// The id that the framework says it has.
+    /// The framework's id, if it is resubscribing.
     pub framework_id: Option<FrameworkId>,
-    /// What it says of itself.
+    /// The framework info, suppressed roles and constraints.
     pub subscription: Subscription,
-    /// Who asks, when authenticated.
+    /// The authenticated caller, if any.
     pub principal: Option<Principal>,
-    /// From where.
+    /// The caller's address.
     pub source: SourceAddr,
-    /// A fresh name for the stream.
+    /// A new id for the stream.
     pub stream_id: StreamId,
 }
 
-/// Any other call that passed form.
+/// A validated scheduler call other than SUBSCRIBE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchedulerCall {
-    /// Whose it is.
+    /// The calling framework.
     pub framework_id: FrameworkId,
-    /// The stream that it says it belongs to.
+    /// The value of the `Mesos-Stream-Id` header.
     pub stream_id: Option<StreamId>,
-    /// Who asks, when authenticated.
+    /// The authenticated caller, if any.
     pub principal: Option<Principal>,
-    /// From where.
+    /// The caller's address.
     pub source: SourceAddr,
-    /// What.
+    /// The body of the call.
     pub ask: Ask,
 }
 
-/// What a scheduler asks (spec §4).
+/// The body of a scheduler call. See docs/reference/scheduler-api.md.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ask {
     /// Remove the framework.
     Teardown,
-    /// Use offers.
+    /// Accept offers.
     Accept {
-        /// Which.
+        /// The offers to accept.
         offer_ids: Vec<OfferId>,
-        /// For what, in order.
+        /// The operations and launches, in order.
         steps: Vec<Step>,
-        /// How long what is left is not wanted.
+        /// Duration of the filter for unused resources.
         refuse: Duration,
     },
-    /// Give offers back.
+    /// Decline offers.
     Decline {
-        /// Which.
+        /// The offers to decline.
         offer_ids: Vec<OfferId>,
-        /// How long they are not wanted.
+        /// Duration of the filter.
         refuse: Duration,
     },
-    /// Want offers again, whatever was refused; no role means all.
+    /// Clear filters and resume offers for these roles; empty means all.
     Revive(BTreeSet<Role>),
-    /// Want no offers; no role means all.
+    /// Stop offers for these roles; empty means all.
     Suppress(BTreeSet<Role>),
-    /// End a task.
+    /// Kill a task.
     Kill {
-        /// Which.
+        /// The task to kill.
         task_id: TaskId,
-        /// Where the framework believes it to be.
+        /// The task's agent according to the framework.
         agent_id: Option<AgentId>,
-        /// How long it may take to end by itself.
+        /// Grace period before the task is killed forcibly.
         grace: Option<Duration>,
     },
-    /// End an executor.
+    /// Shut down an executor.
     Shutdown {
-        /// Where.
+        /// The executor's agent.
         agent_id: AgentId,
-        /// Which.
+        /// The executor to shut down.
         executor_id: ExecutorId,
     },
-    /// A status of a task has arrived.
+    /// Acknowledge a task status.
     Acknowledge {
-        /// From where it came.
+        /// The agent that sent the status.
         agent_id: AgentId,
-        /// Of which task.
+        /// The task of the status.
         task_id: TaskId,
-        /// Which.
+        /// The id of the status update.
         uuid: UpdateId,
     },
-    /// A status of an operation has arrived.
+    /// Acknowledge an operation status.
     AcknowledgeOperation {
-        /// The framework's own name for it.
+        /// The id that the framework gave the operation.
         own_id: OperationId,
-        /// Which.
+        /// The id of the status update.
         uuid: UpdateId,
     },
-    /// Say where these tasks stand, and on which agent the framework believes each; none means
-    /// all.
+    /// Reconcile these tasks, each with its agent according to the framework; empty means all.
     Reconcile(Vec<(TaskId, Option<AgentId>)>),
-    /// Say where these operations stand; none means all.
+    /// Reconcile these operations; empty means all.
     ReconcileOperations(Vec<(OperationId, Option<AgentId>)>),
-    /// Hand these words to an executor.
+    /// Send a message to an executor.
     Message {
-        /// Where.
+        /// The executor's agent.
         agent_id: AgentId,
-        /// To whom.
+        /// The receiving executor.
         executor_id: ExecutorId,
-        /// What.
+        /// The payload.
         data: Opaque,
     },
-    /// Take another info.
+    /// Update the framework info.
     Update(Box<Subscription>),
-    /// Say whether machines that will be out of service are left.
+    /// Accept or decline inverse offers.
     AnswerInverse {
-        /// To which inverse offers.
+        /// The inverse offers.
         offer_ids: Vec<OfferId>,
-        /// Whether they are.
+        /// Whether the framework agrees to vacate the agents.
         is_accepted: bool,
-        /// How long it shall not be asked again.
+        /// Duration of the filter.
         refuse: Duration,
     },
-    /// Nothing that Mesos acts on: REQUEST.
+    /// REQUEST, which is ignored as in Mesos.
     Nothing,
 }
 
-/// A scheduler's call is not taken.
+/// The reason why a scheduler call failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum SchedulerRefusal {
     /// No such framework.
     #[error("Framework cannot be found")]
     UnknownFramework,
-    /// It is another principal's.
+    /// The framework belongs to another principal.
     #[error("{0}")]
     OtherPrincipal(String),
-    /// Its stream is not open.
+    /// The framework has no open stream.
     #[error("Framework is not subscribed")]
     NotSubscribed,
-    /// No stream, or another than the open one, was named.
+    /// The stream id is missing or is not the current one.
     #[error("{0}")]
     OtherStream(String),
-    /// UPDATE_FRAMEWORK with what cannot change.
+    /// The state rejected the call, such as an UPDATE_FRAMEWORK of an immutable field.
     #[error("{0}")]
     Invalid(String),
-    /// There was no consensus on it.
+    /// The call did not reach consensus.
     #[error(transparent)]
     Propose(ProposeFailure),
 }
 
-/// What a scheduler hears.
+/// An event for a scheduler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SchedulerEvent {
-    /// It is subscribed. What it can cope with says how it is spoken to.
+    /// The framework is subscribed. Its capabilities determine how later events are encoded.
     Subscribed(FrameworkId, Arc<FrameworkInfo>),
-    /// Nothing for the wire: from here on it is spoken to as this info says.
+    /// Not sent to the scheduler: later events are encoded for this new info.
     Updated(Arc<FrameworkInfo>),
-    /// The stream lives.
+    /// A periodic keepalive.
     Heartbeat,
-    /// Resources that it may use.
+    /// New offers.
     Offers(Vec<Offer>),
-    /// An offer is void.
+    /// An offer was rescinded.
     Rescind(OfferId),
-    /// Machines that it uses will be out of service.
+    /// Machines that the framework uses are scheduled for maintenance.
     InverseOffers(Vec<InverseOffer>),
-    /// An inverse offer is void.
+    /// An inverse offer was rescinded.
     RescindInverse(OfferId),
-    /// Of tasks, operations and losses. After an error the stream ends.
+    /// A status update, failure or error. The stream closes after an error.
     Notice(Box<Notice>),
-    /// An executor's words.
+    /// A message from an executor.
     Message {
-        /// From where.
+        /// The executor's agent.
         agent_id: AgentId,
-        /// From whom.
+        /// The sending executor.
         executor: ExecutorName,
-        /// What.
+        /// The payload.
         data: Opaque,
     },
 }
@@ -202,48 +200,48 @@ pub enum SchedulerEvent {
 /// Resources of an agent that a framework may use, until they are rescinded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer {
-    /// Its name, never used twice.
+    /// The offer's id, which is never reused.
     pub offer_id: OfferId,
-    /// To whom.
+    /// The receiving framework.
     pub framework_id: FrameworkId,
-    /// In which role.
+    /// The role that the resources are allocated to.
     pub role: Role,
-    /// Of which agent.
+    /// The agent with the resources.
     pub agent_id: AgentId,
-    /// What that says of itself.
+    /// The agent's info.
     pub agent: Arc<AgentInfo>,
-    /// What, in unallocated form; a shared volume once.
+    /// The resources, in unallocated form. A shared volume appears once.
     pub resources: Resources,
-    /// The framework's executors there.
+    /// The framework's executors on the agent.
     pub executor_ids: Vec<ExecutorId>,
-    /// When its machine is out of service, if that is scheduled.
+    /// The agent's scheduled maintenance window, if any.
     pub unavailability: Option<Unavailability>,
 }
 
-/// A framework is asked to leave an agent.
+/// A request that a framework vacate an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InverseOffer {
-    /// Its name, never used twice.
+    /// The inverse offer's id, which is never reused.
     pub offer_id: OfferId,
-    /// Who.
+    /// The receiving framework.
     pub framework_id: FrameworkId,
-    /// Which agent.
+    /// The agent to vacate.
     pub agent_id: AgentId,
-    /// What that says of itself.
+    /// The agent's info.
     pub agent: Arc<AgentInfo>,
-    /// When its machine is out of service.
+    /// The agent's maintenance window.
     pub unavailability: Unavailability,
 }
 
-/// What a framework said to that.
+/// A framework's response to an inverse offer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InverseAnswer {
-    /// About which agent.
+    /// The agent to vacate.
     pub agent_id: AgentId,
-    /// Who.
+    /// The responding framework.
     pub framework_id: FrameworkId,
-    /// Whether it leaves.
+    /// Whether the framework accepted.
     pub is_accepted: bool,
-    /// When: wall time.
+    /// Wall time of the response.
     pub at: Timestamp,
 }

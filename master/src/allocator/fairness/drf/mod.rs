@@ -1,11 +1,9 @@
-//! Who comes first: the tree of roles and frameworks under hierarchical weighted dominant
-//! resource fairness (spec §8.2; Ghodsi et al., NSDI 2011). Keeps the children of every node in
-//! order. Must not know of agents, filters or quota. Next:
-//! `clients.rs`.
+//! The tree of roles and frameworks, sorted by hierarchical weighted dominant resource fairness
+//! (Ghodsi et al., NSDI 2011).
 //!
-//! The frameworks of a role stand below a virtual child `.` of it, which competes with the
-//! role's sub-roles. Only what can be offered something is in an order; what is inactive keeps
-//! its place in the sums. Equal shares are ordered by the number of grants, then by name.
+//! A role's frameworks are children of a virtual node `.`, which competes with the role's subroles.
+//! Only active nodes are sorted, but inactive ones still count in the sums. Ties are broken by the
+//! number of grants, then by name.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +14,7 @@ use resources::types::role::Role;
 use super::share::{Share, WEIGHT_ONE};
 use crate::allocator::amounts::{Amounts, Kinds};
 
-/// A place in the tree. Reused after its node is gone.
+/// A node's slot in the tree. Reused after the node is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeId(pub(crate) usize);
 
@@ -28,20 +26,20 @@ struct Node {
     parent: NodeId,
     depth: usize,
     children: usize,
-    /// Of its role; none for groups and frameworks.
+    /// The node's role; `None` for groups and frameworks.
     role: Option<Role>,
     weight: u64,
     allocated: Amounts,
     grants: u64,
     share: Share,
-    /// Children that are active or have something active below them.
+    /// Children that are active or have an active descendant, in DRF order.
     order: Vec<NodeId>,
     is_sorted: bool,
-    /// For frameworks: whether it can be offered anything.
+    /// For frameworks: whether it can receive offers.
     is_active: bool,
 }
 
-/// The tree.
+/// The role tree. A client is a leaf: one framework in one role.
 #[derive(Debug)]
 pub(crate) struct Tree {
     nodes: Vec<Node>,
@@ -79,7 +77,7 @@ impl Tree {
         let group = self.groups.get(self.roles.get(role)?)?;
         self.clients.get(&(*group, framework_id.clone())).copied()
     }
-    /// The place of a framework in a role; made, inactive, when there is none.
+    /// Returns the node of a framework in a role, creating an inactive one if needed.
     pub(crate) fn client(&mut self, role: &Role, framework_id: &FrameworkId) -> NodeId {
         let role_node = self.role(role);
         let group = match self.groups.get(&role_node) {
@@ -138,7 +136,7 @@ impl Tree {
             }
         }
     }
-    /// Takes out a framework that holds nothing, and the roles above it that are left empty.
+    /// Removes a client that holds nothing, and any ancestors that become empty.
     pub(crate) fn remove_client(
         &mut self,
         role: &Role,
@@ -168,7 +166,7 @@ impl Tree {
     pub(crate) fn is_active(&self, client: NodeId) -> bool {
         self.nodes.get(client.0).is_some_and(|node| node.is_active)
     }
-    /// Puts a framework into the order, or takes it out.
+    /// Adds a client to the DRF order or removes it.
     pub(crate) fn set_active(&mut self, client: NodeId, is_active: bool) {
         if self.nodes[client.0].is_active == is_active {
             return;
@@ -194,7 +192,7 @@ impl Tree {
             node = parent;
         }
     }
-    /// The weight of a role in millionths; none is one.
+    /// Sets a role's weight in millionths; `None` means a weight of one.
     pub(crate) fn set_weight(&mut self, role: &Role, weight: Option<u64>) {
         match weight {
             Some(weight) => self.weights.insert(role.clone(), weight.max(1)),
@@ -208,16 +206,16 @@ impl Tree {
         }
     }
 
-    /// Changes what there is in the cluster.
+    /// Updates the cluster's total resources.
     pub(crate) fn change_total(&mut self, change: impl FnOnce(&mut Amounts)) {
         change(&mut self.total);
         self.is_total_new = true;
     }
-    /// Counts something as allocated to a framework and to everything above it.
+    /// Adds an allocation to a client and its ancestors.
     pub(crate) fn charge(&mut self, client: NodeId, amounts: &Amounts, kinds: &Kinds) {
         self.change_up(client, kinds, |allocated| allocated.add(amounts));
     }
-    /// Counts it no more.
+    /// Subtracts an allocation from a client and its ancestors.
     pub(crate) fn discharge(&mut self, client: NodeId, amounts: &Amounts, kinds: &Kinds) {
         self.change_up(client, kinds, |allocated| allocated.subtract(amounts));
     }
@@ -231,7 +229,7 @@ impl Tree {
             node = parent;
         }
     }
-    /// Changes one node alone: a shared volume counts once in each sum.
+    /// Adjusts a single node, so that a shared volume counts once in its sum.
     pub(crate) fn correct(
         &mut self,
         node: NodeId,
@@ -242,12 +240,12 @@ impl Tree {
         self.weigh(node, kinds);
         self.unsort(self.nodes[node.0].parent);
     }
-    /// The nodes above a framework, nearest first, without the root.
+    /// Returns a client's ancestors, nearest first, without the root.
     pub(crate) fn above(&self, client: NodeId) -> impl Iterator<Item = NodeId> + '_ {
         let parent = |node: &NodeId| Some(self.nodes[node.0].parent);
         std::iter::successors(parent(&client), parent).take_while(|node| *node != ROOT)
     }
-    /// As [`Self::charge`], within a run: the orders stay sorted.
+    /// Like [`Self::charge`], but keeps the order sorted, for use during a cycle.
     pub(crate) fn grant(&mut self, client: NodeId, amounts: &Amounts, kinds: &Kinds) {
         let mut node = client;
         while node != ROOT {
@@ -259,7 +257,8 @@ impl Tree {
             node = parent;
         }
     }
-    /// Restores the order after one child grew. It stood near the front: it was offered to.
+    /// Restores the order after a child's share grew. The search is short, since the child was near
+    /// the front.
     fn move_back(&mut self, parent: NodeId, child: NodeId) {
         let mut order = std::mem::take(&mut self.nodes[parent.0].order);
         if let Some(at) = order.iter().position(|other| *other == child) {
@@ -270,7 +269,7 @@ impl Tree {
         self.nodes[parent.0].order = order;
     }
 
-    /// Sorts what changed. Must run before anything walks over the tree.
+    /// Re-sorts the changed nodes. Must run before a traversal.
     pub(crate) fn settle(&mut self, kinds: &Kinds) {
         if std::mem::take(&mut self.is_total_new) {
             for at in 1..self.nodes.len() {
@@ -310,7 +309,7 @@ impl Tree {
             .then_with(|| left.grants.cmp(&right.grants))
             .then_with(|| left.name.cmp(&right.name))
     }
-    /// Which of two nodes a walk from the root meets first; neither is above the other.
+    /// Compares two nodes by traversal order. Neither may be an ancestor of the other.
     pub(crate) fn compare_places(&self, left: NodeId, right: NodeId) -> Ordering {
         let (mut left, mut right) = (left, right);
         let depth = |node: NodeId| self.nodes[node.0].depth;
@@ -327,33 +326,33 @@ impl Tree {
         if left == right { Ordering::Equal } else { self.compare(left, right) }
     }
 
-    /// The virtual child that the framework stands below: all of one have the same role.
+    /// Returns a client's virtual parent, which it shares with the other clients of its role.
     pub(crate) fn group_of(&self, client: NodeId) -> NodeId {
         self.nodes[client.0].parent
     }
-    /// The active frameworks, in order.
+    /// Traverses the active clients in DRF order.
     pub(crate) fn walk(&self) -> Walk {
         self.walk_below(ROOT)
     }
-    /// Those of one role and its sub-roles.
+    /// Traverses the active clients in one role's subtree.
     pub(crate) fn walk_below(&self, node: NodeId) -> Walk {
         Walk { stack: vec![(node, 0)] }
     }
-    /// The dominant share of a role as (part, whole), unweighted.
+    /// Returns a role's unweighted dominant share as (part, whole).
     pub(crate) fn dominant_share(&self, role: &Role) -> Option<(u64, u64)> {
         let share = self.nodes[self.role_node(role)?.0].share;
         Some((share.part, share.whole))
     }
 }
 
-/// A depth-first walk that does not borrow the tree. The tree must not change meanwhile.
+/// A depth-first traversal that does not borrow the tree. The tree must not change during it.
 #[derive(Debug)]
 pub(crate) struct Walk {
     stack: Vec<(NodeId, usize)>,
 }
 
 impl Walk {
-    /// The next framework.
+    /// Returns the next client.
     pub(crate) fn next(&mut self, tree: &Tree) -> Option<NodeId> {
         loop {
             let (node, at) = self.stack.last_mut()?;

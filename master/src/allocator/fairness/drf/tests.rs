@@ -1,4 +1,4 @@
-//! The order of the tree, by tables.
+//! Tests the DRF order of the role tree.
 
 use super::*;
 
@@ -61,7 +61,7 @@ fn the_dominant_kind_decides() {
     forest.check("F2 F3 F1");
     let more = forest.amounts("mem:100");
     forest.tree.change_total(|sum| sum.subtract(&more));
-    // Less memory there is, more of it each one has: 1/10, 1/10, 95/900.
+    // With less total memory, the shares grow to 1/10, 1/10 and 95/900.
     forest.check("F1 F2 F3");
 }
 
@@ -73,7 +73,7 @@ fn the_frameworks_of_a_role_compete_with_its_sub_roles() {
     forest.check("H G F2 F1");
     forest.grant("eng/db", "G", "cpus:5");
     forest.grant("ops", "H", "cpus:10");
-    // 9 of `eng` against 10 of `ops`; within, 4 against 5.
+    // `eng` has 9 against 10 for `ops`. Within `eng`, it is 4 against 5.
     forest.check("F2 F1 G H");
     forest.tree.set_weight(&Role::parse("ops").unwrap(), Some(2 * WEIGHT_ONE));
     forest.check("H F2 F1 G");

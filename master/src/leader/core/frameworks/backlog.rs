@@ -1,34 +1,34 @@
-//! What is to be said on a stream and is many: a queue takes only so much, and a scheduler that
-//! asks for ten thousand statuses is no slow reader. Said in slices, one per tick, each word as
-//! it stands by then. Next: `../scheduling.rs`.
+//! Paces bulk status updates on a scheduler stream. The stream's queue is bounded, and a scheduler
+//! that reconciles ten thousand tasks must not be dropped as a slow reader. One slice is sent per
+//! tick, and each status is built when it is sent.
 
 use std::collections::VecDeque;
 
 use resources::types::id::{AgentId, OperationId, TaskId};
 
-/// Words that may be said between two ticks, far fewer than a stream's queue holds.
+/// Maximum number of items sent per tick, far below the capacity of a stream's queue.
 const SLICE: usize = 1_024;
-/// Words that may wait: more are asked for again by whoever asked.
+/// Maximum number of queued items. The excess is dropped, and the scheduler has to ask again.
 const WAITING_MAX: usize = 131_072;
 
-/// A word that is made when its turn comes.
+/// A status update that is built when it is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Later {
-    /// Where a task stands, and where it is believed to be.
+    /// Reconciliation of a task, with the agent that the framework named.
     Task(TaskId, Option<AgentId>),
-    /// Where an operation stands, and where it is believed to be.
+    /// Reconciliation of an operation, with the agent that the framework named.
     Operation(OperationId, Option<AgentId>),
-    /// A task's status that was not acknowledged.
+    /// An unacknowledged task status.
     Status(TaskId),
-    /// The final status of an operation that was not acknowledged.
+    /// An unacknowledged terminal operation status.
     Feedback(OperationId),
 }
 
-/// The words that wait.
+/// The queued items of one stream.
 #[derive(Debug)]
 pub(crate) struct Backlog {
     waiting: VecDeque<Later>,
-    /// How many more may be said before the next tick.
+    /// Number of items that may still be sent before the next tick.
     credit: usize,
 }
 
@@ -43,11 +43,11 @@ impl Backlog {
         let room = WAITING_MAX.saturating_sub(self.waiting.len());
         self.waiting.extend(words.into_iter().take(room));
     }
-    /// Time has passed.
+    /// Restores the credit. Runs on each tick.
     pub(crate) fn refill(&mut self) {
         self.credit = SLICE;
     }
-    /// The next words, as many as may be said now.
+    /// Removes and returns as many items as the credit allows.
     pub(crate) fn take(&mut self) -> Vec<Later> {
         let count = self.credit.min(self.waiting.len());
         self.credit -= count;

@@ -1,7 +1,8 @@
-//! Schedulers' streams under this leader: which framework has one, when it last beat, and what
-//! is still to be said on it. Also whose stream ended and who stayed away for too long, which the
-//! log is told. Soft: all of it ends with the term. Must not know offers. Next:
-//! `frameworks/backlog.rs`, `scheduling.rs`.
+//! Tracks scheduler streams: their heartbeats, backlogs and disconnections.
+//!
+//! A closed stream is proposed as a disconnection, and a framework that stays away past its
+//! failover timeout is proposed for removal. All state here is soft and ends with the term.
+//! `backlog.rs` paces bulk status updates.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -26,27 +27,28 @@ use crate::state::State;
 use crate::state::command::{CommandKind, Notice};
 use crate::state::frameworks::{Connection, Framework};
 
-/// Time between two heartbeats, whatever else is said (spec §4.2).
+/// Interval between heartbeats, regardless of other traffic.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
-/// All streams of the term.
+/// The scheduler streams of the current term.
 #[derive(Debug)]
 pub(crate) struct Frameworks {
-    /// Time that frameworks get which did not leave, but lost their leader.
+    /// Minimum time to resubscribe for frameworks that were disconnected by a leader change.
     grace: Duration,
     streams: BTreeMap<FrameworkId, Stream>,
     by_stream: BTreeMap<StreamId, FrameworkId>,
-    /// Proposed, and not decided.
+    /// SUBSCRIBE calls with a proposal in flight.
     subscribing: BTreeMap<AskId, Box<Subscribing>>,
-    /// Streams whose owners went before they were subscribed.
+    /// Streams that closed while their SUBSCRIBE was in flight.
     gone: BTreeSet<StreamId>,
-    /// Subscribed, says the state, by streams that this leader or the last one ended.
+    /// Frameworks that are subscribed in the state but whose stream this or a previous leader
+    /// closed.
     bereft: BTreeSet<FrameworkId>,
-    /// Departures are proposed and not decided.
+    /// A proposal of disconnections is in flight.
     is_departing: bool,
-    /// A stream ended since the last look.
+    /// A stream closed since the last check.
     has_departed: bool,
-    /// Removals that are proposed and not decided.
+    /// Frameworks whose removal is in flight.
     removing: BTreeSet<FrameworkId>,
 }
 
@@ -56,19 +58,19 @@ pub(crate) struct Stream {
     pub(crate) stream_id: StreamId,
     beat_at: Timestamp,
     pub(super) backlog: Backlog,
-    /// The suppressed roles that were proposed last, and how many such proposals are under way.
+    /// The most recently proposed suppressed roles, and the number of such proposals in flight.
     suppressing: Option<(BTreeSet<Role>, usize)>,
 }
 
 impl Stream {
-    /// Something for the scheduler.
+    /// Returns the action that sends an event on this stream.
     pub(crate) fn say(&self, event: SchedulerEvent) -> Action {
         Action::Say(self.stream_id.clone(), Box::new(event))
     }
     pub(crate) fn notice(&self, notice: Notice) -> Action {
         self.say(SchedulerEvent::Notice(Box::new(notice)))
     }
-    /// The suppressed roles as they will be when all that was proposed is applied.
+    /// Returns the suppressed roles as they will be once all proposals are applied.
     pub(crate) fn suppressed<'a>(&'a self, framework: &'a Framework) -> &'a BTreeSet<Role> {
         self.suppressing.as_ref().map_or(&framework.suppressed, |(roles, _)| roles)
     }
@@ -76,7 +78,7 @@ impl Stream {
         let before = self.suppressing.as_ref().map_or(0, |(_, proposals)| *proposals);
         self.suppressing = Some((roles, before + 1));
     }
-    /// One such proposal came to its end.
+    /// Records that a proposal of suppressed roles completed.
     pub(super) fn suppression_ended(&mut self) {
         if let Some((_, proposals)) = &mut self.suppressing {
             *proposals -= 1;
@@ -108,16 +110,16 @@ impl Frameworks {
     pub(super) fn stream_mut(&mut self, framework_id: &FrameworkId) -> Option<&mut Stream> {
         self.streams.get_mut(framework_id)
     }
-    /// Frameworks with an open stream.
+    /// Returns the frameworks with an open stream.
     pub(super) fn connected(&self) -> impl Iterator<Item = &FrameworkId> {
         self.streams.keys()
     }
 
-    /// A SUBSCRIBE is proposed.
+    /// Records a SUBSCRIBE whose proposal is in flight.
     pub(crate) fn subscribing(&mut self, ask_id: AskId, subscribing: Box<Subscribing>) {
         self.subscribing.insert(ask_id, subscribing);
     }
-    /// And decided, or not: what was asked, and whether whoever asked is still there.
+    /// Completes a SUBSCRIBE. Returns the request and whether its stream is still open.
     pub(super) fn subscribe_ended(&mut self, ask_id: AskId) -> Option<(Box<Subscribing>, bool)> {
         let subscribing = self.subscribing.remove(&ask_id)?;
         let is_there = !self.gone.remove(&subscribing.stream_id);
@@ -125,7 +127,7 @@ impl Frameworks {
         Some((subscribing, is_there))
     }
 
-    /// A framework is subscribed by this stream. The old one, if it is open, ends.
+    /// Attaches a stream to a framework and closes the previous one, if any.
     pub(crate) fn opened(
         &mut self,
         framework: &Framework,
@@ -144,13 +146,13 @@ impl Frameworks {
         let stream = Stream { stream_id, beat_at: now, backlog, suppressing: None };
         let info = framework.info.clone();
         actions.push(stream.say(SchedulerEvent::Subscribed(framework.id.clone(), info)));
-        // Some clients look at an event only when the next one is there.
+        // Some clients process an event only once the next one arrives.
         actions.push(stream.say(SchedulerEvent::Heartbeat));
         self.streams.insert(framework.id.clone(), stream);
         actions
     }
 
-    /// A stream ended by itself. Says whose it was, if it was anybody's.
+    /// Handles a stream that the scheduler closed. Returns its framework, if it had one.
     pub(crate) fn ended(&mut self, stream_id: &StreamId) -> Option<FrameworkId> {
         if let Some(framework_id) = self.by_stream.remove(stream_id) {
             self.streams.remove(&framework_id);
@@ -163,7 +165,7 @@ impl Frameworks {
         None
     }
 
-    /// Ends the stream of a framework that is no more.
+    /// Closes the stream of a removed framework.
     pub(super) fn removed(&mut self, framework_id: &FrameworkId) -> Option<Action> {
         self.bereft.remove(framework_id);
         let stream = self.streams.remove(framework_id)?;
@@ -171,7 +173,8 @@ impl Frameworks {
         Some(Action::EndStream(stream.stream_id))
     }
 
-    /// Ends every stream: this leader may be deposed. Nobody left by himself.
+    /// Closes all streams because this leader may have been deposed. The frameworks get the grace
+    /// period, since they did not disconnect themselves.
     pub(super) fn end_all(&mut self) -> Vec<Action> {
         self.by_stream.clear();
         let streams = std::mem::take(&mut self.streams);
@@ -179,7 +182,7 @@ impl Frameworks {
         streams.into_values().map(|stream| Action::EndStream(stream.stream_id)).collect()
     }
 
-    /// Everything soft ends with the term.
+    /// Closes all streams and discards all state at the end of the term.
     pub(super) fn forget(&mut self) -> Vec<Action> {
         let mut actions = self.end_all();
         let subscribing = std::mem::take(&mut self.subscribing).into_values();
@@ -188,7 +191,7 @@ impl Frameworks {
         actions
     }
 
-    /// A term begins: who is subscribed lost his leader and did not leave.
+    /// Starts a term: every subscribed framework lost its leader and gets the grace period.
     pub(super) fn inherit(&mut self, state: &State) {
         let subscribed = state.frameworks().filter(|framework| is_subscribed(framework));
         self.bereft = subscribed.map(|framework| framework.id.clone()).collect();
@@ -205,10 +208,10 @@ impl Frameworks {
     }
 }
 
-/// What the log is told of streams that ended.
+/// Proposals of disconnections and removals.
 impl Frameworks {
-    /// Proposes the departure of those that the state holds for subscribed and that have no
-    /// stream, if a stream ended since the last look.
+    /// If a stream closed since the last check, proposes to disconnect the frameworks that are
+    /// subscribed in the state but have no stream.
     pub(super) fn depart(&mut self, state: &State) -> Vec<Action> {
         if std::mem::take(&mut self.has_departed) { self.departures(state) } else { Vec::new() }
     }
@@ -232,7 +235,8 @@ impl Frameworks {
             if self.bereft.contains(&framework.id) { bereft.push(one) } else { left.push(one) }
         }
         let mut actions = Vec::new();
-        // Those who left come first: the others' grace is nothing that is waited for.
+        // Frameworks that disconnected themselves go first: their failover timeout is the urgent
+        // one.
         for (frameworks, grace) in [(left, Duration::ZERO), (bereft, self.grace)] {
             if !frameworks.is_empty() {
                 self.is_departing = true;
@@ -242,12 +246,12 @@ impl Frameworks {
         }
         actions
     }
-    /// Departures were decided, or not: whoever is still subscribed is found at the next tick.
+    /// Completes a proposal of disconnections. If it failed, the next tick repeats it.
     pub(super) fn departures_ended(&mut self) {
         self.is_departing = false;
     }
 
-    /// Time has passed: departures that were lost, and absences that lasted too long.
+    /// Retries lost disconnections and proposes to remove frameworks past their failover timeout.
     pub(crate) fn tick(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
         let mut actions = self.departures(state);
         self.has_departed = false;
@@ -262,7 +266,7 @@ impl Frameworks {
         }
         actions
     }
-    /// A removal was decided, or not.
+    /// Completes the proposal to remove a framework, whatever its outcome.
     pub(super) fn removal_ended(&mut self, framework_id: &FrameworkId) {
         self.removing.remove(framework_id);
     }
@@ -275,7 +279,7 @@ fn is_subscribed(framework: &Framework) -> bool {
     }
 }
 
-/// A proposal of the leader itself.
+/// Returns a proposal that the leader makes on its own behalf.
 pub(crate) fn propose(origin: Origin, kind: CommandKind) -> Action {
     let proposal = Proposal::Plain { principal: None, source: None, kind: Box::new(kind) };
     Action::Propose(origin, proposal)

@@ -1,6 +1,6 @@
-//! ACCEPT (spec §2.3): its offers are taken, the log judges it, and what is left goes back. An
-//! ACCEPT whose offers are void is answered without the log, by what the state knows of its
-//! tasks and operations: it may be a repeat. Next: `core.rs`.
+//! Handles ACCEPT: holds its offers, proposes it, and returns unused resources to the allocator. An
+//! ACCEPT with invalid offers may be a retry, so it is answered from the current state of its tasks
+//! and operations, without a proposal.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -89,7 +89,7 @@ impl Core {
         actions
     }
 
-    /// The log has decided an ACCEPT.
+    /// Completes an ACCEPT that was applied or rejected.
     pub(super) fn accept_decided(
         &mut self,
         state: &State,
@@ -97,7 +97,8 @@ impl Core {
         now: Timestamp,
     ) -> Vec<Action> {
         let mut actions = vec![Action::AnswerAsk(ask_id, Ok(()))];
-        // Without a hold the term has ended since: its frameworks ask the next leader.
+        // A missing hold means that the term has ended. The framework reconciles with the next
+        // leader.
         let Some(hold) = self.offers.let_go(ask_id) else { return actions };
         match response {
             Response::Judged { unused, made: _ } => {
@@ -131,7 +132,7 @@ impl Core {
         actions
     }
 
-    /// An ACCEPT has no known outcome, or was never proposed.
+    /// Completes an ACCEPT that was not proposed or whose outcome is unknown.
     pub(super) fn accept_undecided(
         &mut self,
         ask_id: AskId,
@@ -152,7 +153,8 @@ impl Core {
         actions
     }
 
-    /// The offers are out again, if their agent and their stream are still there.
+    /// Makes held offers outstanding again if their agent and stream are still connected. Returns
+    /// the queued retries.
     fn restore(&mut self, mut hold: Hold) -> Vec<(AskId, Box<SchedulerCall>)> {
         let repeats = std::mem::take(&mut hold.repeats);
         let is_there = hold.offers.first().is_some_and(|(_, offer)| {
@@ -195,7 +197,7 @@ impl Core {
     }
 }
 
-/// Neither an operation nor a task: the framework declines.
+/// Returns whether an ACCEPT has no operation and no task, which makes it a DECLINE.
 fn is_nothing_asked(steps: &[Step]) -> bool {
     steps.iter().all(|step| match step {
         Step::Operate { .. } => false,

@@ -1,5 +1,4 @@
-//! Agents: what they say, when they come and go, and what the leader makes of both. Next:
-//! `calls.rs`.
+//! Handles agent messages and changes in agents' sessions.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -76,8 +75,8 @@ impl Core {
         }
     }
 
-    /// Agents that came or went are offered or not from now on; who came is asked what stands
-    /// against it in the state, after its orders.
+    /// Updates liveness and offers for agents that connected or disconnected. A newly connected
+    /// agent receives its pending instructions, after its orders.
     pub(crate) fn follow_sessions(
         &mut self,
         state: &State,
@@ -109,7 +108,7 @@ impl Core {
         actions
     }
 
-    /// An agent is another in the state: whether it is there, to be used, or anything else.
+    /// Updates liveness and offers after an agent's record changed in the state.
     pub(crate) fn agent_changed(
         &mut self,
         state: &State,
@@ -123,7 +122,7 @@ impl Core {
         self.rescinded(voided)
     }
 
-    /// Agents that leave, once all that they said is in the log.
+    /// Proposes to unregister the leaving agents whose reports are all in the log.
     pub(crate) fn let_leave(&mut self) -> Vec<Action> {
         let (sessions, tasks) = (&self.sessions, &self.tasks);
         let is_heard = |id: &AgentId| !sessions.is_reporting(id) && !tasks.is_reporting(id);

@@ -1,5 +1,5 @@
-//! Applied entries: their effects leave in the order of the log, to agents, to frameworks, to
-//! the allocator, and to those who wait for an operation's end. Next: `rules.rs`.
+//! Dispatches the effects of applied entries, in log order, to agents, frameworks, the allocator
+//! and callers that wait for an operation.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -52,7 +52,7 @@ impl Core {
                 Effect::Tell(framework_id, notice) => {
                     actions.extend(self.tell(&framework_id, *notice, now));
                 }
-                // Only after it has heard what it is asked.
+                // Deferred, so that the agent receives its instructions before its session closes.
                 Effect::Change(Change::AgentShutDown(agent_id)) => shut_down.push(agent_id),
                 Effect::Change(change) => actions.extend(self.changed(state, change, now)),
             }
@@ -87,7 +87,8 @@ impl Core {
             | Change::AgentForgotten(agent_id)
             | Change::AgentUnregistered(agent_id) => self.agent_changed(state, &agent_id, now),
             Change::AgentUnreachable(agent_id) => {
-                // If it is there all the same, it registers again; if it has, it is here.
+                // Close any remaining session so that the agent re-registers, unless it already
+                // has.
                 let is_meant = state.agent(&agent_id).is_some_and(|agent| !agent.is_counted());
                 let closed = is_meant.then(|| self.sessions.superseded(&agent_id)).flatten();
                 let changed = self.agent_changed(state, &agent_id, now);
@@ -139,7 +140,7 @@ impl Core {
         }
     }
 
-    /// Its offers in roles that it gave up are void; the others stay.
+    /// Rescinds the offers for roles that the framework dropped, and keeps the others.
     fn framework_updated(&mut self, state: &State, framework_id: &FrameworkId) -> Vec<Action> {
         let voided = self.offers.roles_lost(state, framework_id);
         let mut actions = self.rescinded(voided);
@@ -152,7 +153,7 @@ impl Core {
     }
 }
 
-/// Those who wait for an operation's end.
+/// Callers that wait for an operation to complete.
 impl Core {
     pub(crate) fn wait_arrived(
         &mut self,
@@ -191,7 +192,7 @@ impl Core {
         if let Some(record) = record {
             self.counts.ended(name(&record.operation), outcome);
         }
-        // Nearly always nobody waits, and a record is large.
+        // Return early: there is rarely a waiter, and the record is expensive to clone.
         let Some(waiters) = self.waiters.remove(operation_id) else { return Vec::new() };
         let answer = record.cloned().ok_or(NotSettled::UnknownOperation);
         let tell = |id| Action::AnswerWait(id, Box::new(answer.clone()));

@@ -1,5 +1,4 @@
-//! Proposals that came to their end: decided by the log, or not. Whoever asked is told, and what
-//! waited for the end goes on. Next: `applied.rs`.
+//! Routes the outcome of each proposal, decided or not, to the caller or component that made it.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -71,7 +70,7 @@ impl Core {
         failure: ProposeFailure,
     ) -> Vec<Action> {
         match origin {
-            // An agent that leaves says so until it is answered.
+            // An unregistering agent retries until it gets a response.
             Origin::Nobody | Origin::Farewell(_) => Vec::new(),
             Origin::Session(id) => self.sessions.unregistered(id),
             Origin::Report(agent_id) => {

@@ -1,5 +1,4 @@
-//! Operators ask why a framework gets no offers: the allocator says it, agent by agent. Changes
-//! nothing. Next: `sessions.rs`.
+//! Asks the allocator why a framework gets no offers, agent by agent. Allocates nothing.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -17,19 +16,19 @@ use crate::leader::types::event::{Action, AskId};
 use crate::leader::types::request::ProposeFailure;
 use crate::state::State;
 
-/// Agents that one question is about at most: it is answered between other events.
+/// Maximum number of agents per request, since the event loop answers it between other events.
 pub(crate) const AGENTS_PER_QUESTION: usize = 256;
 
-/// Why a framework is offered nothing.
+/// A request to explain why a framework gets no offers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
-    /// Which.
+    /// The framework to check.
     pub framework_id: FrameworkId,
-    /// Of which agents.
+    /// The agents to check.
     pub agents: Vec<AgentId>,
 }
 
-/// What the allocator found, unless this master cannot say.
+/// The allocator's findings, or the reason why this master cannot answer.
 pub type Findings = Result<Vec<Finding>, ProposeFailure>;
 
 impl Core {

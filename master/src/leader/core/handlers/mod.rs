@@ -1,4 +1,12 @@
-//! Handlers.
+//! The core's event handlers, as methods of `Core`.
+//!
+//! - `operator.rs`: operator calls and read barriers
+//! - `subscribe.rs`, `accept.rs`, `scheduler.rs`: SUBSCRIBE, ACCEPT and the other scheduler calls
+//! - `reconciliation.rs`: statuses that the master generates
+//! - `agents.rs`: agent messages and session changes
+//! - `decided.rs`: outcomes of proposals
+//! - `applied.rs`, `rules.rs`: effects of applied entries
+//! - `explain.rs`: explains why a framework gets no offers
 
 mod accept;
 mod agents;

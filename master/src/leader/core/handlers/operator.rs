@@ -1,7 +1,6 @@
-//! Operators' calls: what the log has to decide is proposed, after the offers that it needs were
-//! taken back; what the state can refuse it refuses, once a read barrier has shown that the state
-//! is not an old one. Also calls of frameworks that this leader does not know. Next:
-//! `explaining.rs`.
+//! Handles operator calls. A valid call is proposed after the offers that it needs are rescinded.
+//! An invalid one is rejected without a log entry, but only after a read barrier proves that the
+//! state is current. Calls from unknown frameworks wait for the same barrier.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -23,15 +22,15 @@ use crate::state::command::Response;
 use crate::state::command::rejection::Rejection;
 use crate::state::operations::name;
 
-/// Calls that may wait for a read barrier.
+/// Maximum number of calls that wait for the next read barrier.
 const PARKED_CALLS_MAX: usize = 16_384;
 
-/// Calls that the state would refuse, until a read barrier shows that it is no old state.
+/// Calls that fail against the local state, held until a read barrier proves it current.
 #[derive(Debug, Default)]
 pub(crate) struct Parked {
-    /// Came before the running barrier began.
+    /// Calls that arrived before the running barrier started.
     covered: Vec<ParkedCall>,
-    /// Came since: the next barrier is theirs.
+    /// Calls that arrived later and need the next barrier.
     waiting: Vec<ParkedCall>,
     is_running: bool,
 }
@@ -47,10 +46,10 @@ impl Parked {
         Self { covered: Vec::new(), waiting: Vec::new(), is_running: false }
     }
 
-    /// The term ended: nobody can say.
+    /// Fails all parked calls at the end of the term.
     pub(crate) fn forget(&mut self) -> Vec<Action> {
         let Self { covered, waiting, is_running } = std::mem::take(self);
-        // A barrier that is still running belongs to nobody now, but its end will be told.
+        // A running barrier will still report its end, so keep the flag.
         self.is_running = is_running;
         let calls = covered.into_iter().chain(waiting);
         calls.map(|call| call.refuse(ProposeFailure::NotLeader)).collect()
@@ -85,8 +84,8 @@ impl Core {
                 self.propose_request(state, (call_id, request), now)
             };
         }
-        // What its key knows is in the log: no look at the state may answer it, only bad form.
-        // Nor does a call that will be refused void an offer.
+        // The outcome for an idempotency key is in the log, so only a malformed call is rejected
+        // locally. A call that is expected to fail must not rescind offers.
         let form = request.check_form();
         match form {
             Err(rejection) => vec![self.reject(call_id, &request, rejection)],
@@ -97,7 +96,7 @@ impl Core {
         }
     }
 
-    /// A command of an operator: whether it may be is for the log to say.
+    /// Proposes an administrative command. Only `apply` validates it.
     pub(crate) fn administration_arrived(
         &mut self,
         call_id: CallId,
@@ -111,7 +110,7 @@ impl Core {
         Action::Propose(Origin::Call(call_id), proposal)
     }
 
-    /// A call that passed its check. Offers go only for what needs them, and only now.
+    /// Proposes a call that passed the early check, and rescinds only the offers that it needs.
     fn propose_request(
         &mut self,
         state: &State,
@@ -209,7 +208,8 @@ impl Core {
     }
 }
 
-/// What the state says against a request. A fault is for the log to find: it raises the alarm.
+/// Returns the rejection that the state would give. A broken invariant is left for `apply` to find,
+/// because that raises the alarm.
 fn refusal(state: &State, request: &Request) -> Option<Rejection> {
     let rejection = request.check(state).err()?;
     let is_fault = matches!(rejection.root(), Rejection::Fault { .. });

@@ -1,6 +1,5 @@
-//! What the leader says by itself, from the state: where a task or an operation stands for
-//! whoever asks (spec §4.5, §4.6), and that an ACCEPT comes to nothing (§2.3). None of it is
-//! acknowledged. Must not know who is connected. Next: `scheduling.rs`.
+//! Builds the statuses that the master generates from its state, for task and operation
+//! reconciliation and for a failed ACCEPT. They need no acknowledgement.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -19,7 +18,8 @@ use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::said_by_master;
 use crate::state::{OperationState, Presence, State};
 
-/// Where a task stands. A new leader answers at once: agents that are not back yet are known.
+/// Returns a task's status for reconciliation. A new leader can answer at once, because the state
+/// also covers agents that have not re-registered.
 pub(crate) fn task(
     state: &State,
     framework: &Framework,
@@ -48,7 +48,8 @@ pub(crate) fn task(
     TaskStatus { agent_id: agent_id.cloned(), unreachable_at, ..status }
 }
 
-/// Where an operation stands. One that is not known may have been acknowledged already.
+/// Returns an operation's status for reconciliation. An unknown operation may have been
+/// acknowledged already.
 pub(crate) fn operation(
     state: &State,
     framework: &Framework,
@@ -73,7 +74,7 @@ pub(crate) fn operation(
     }
 }
 
-/// Where an operation stands that nobody knows, on an agent that is not there.
+/// Returns the state of an unknown operation on a gone or unreachable agent.
 fn unknown_there(state: &State, agent_id: &AgentId) -> Option<FeedbackState> {
     if state.gone_agent(agent_id).is_some() {
         return Some(FeedbackState::GoneByOperator);
@@ -81,17 +82,17 @@ fn unknown_there(state: &State, agent_id: &AgentId) -> Option<FeedbackState> {
     state.agent(agent_id)?.presence.unreachable_since().map(|_| FeedbackState::Unreachable)
 }
 
-/// Why an ACCEPT comes to nothing.
+/// The reason why an ACCEPT failed as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Nothing<'a> {
-    /// Its offers cannot be used, in these words.
+    /// The offers are invalid, with the error message.
     Offers(&'a str),
-    /// Its agent is away.
+    /// The agent is disconnected.
     Agent,
 }
 
-/// What a framework hears of an ACCEPT that comes to nothing: of what is on record by these ids,
-/// where it stands, because it may be a repeat; of the rest, that it never was.
+/// Returns the statuses for a failed ACCEPT. It may be a retry, so known tasks and operations get
+/// their current status; the others are reported as failed or dropped.
 pub(super) fn nothing_came(
     state: &State,
     framework: &Framework,

@@ -1,6 +1,5 @@
-//! Rules for the whole cluster as the leader follows them: offers go when quota, weights or the
-//! maintenance of machines change, and a new cluster is given the weights of the command line.
-//! Next: `inverse.rs`.
+//! Reacts to changes of quota, weights, owner guards and maintenance by rescinding offers, and
+//! proposes the initial weights of a new cluster.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -20,7 +19,8 @@ use crate::state::cluster::weights::WeightUpdate;
 use crate::state::command::CommandKind;
 
 impl Core {
-    /// As in Mesos, the flag counts only while no weight is on record.
+    /// Proposes the weights from `--weights`. As in Mesos, the flag applies only while no weight is
+    /// stored.
     pub(crate) fn first_weights(&self, state: &State) -> Option<Action> {
         if self.weights.is_empty() || state.weights().next().is_some() {
             return None;
@@ -41,7 +41,8 @@ impl Core {
         self.rescinded(gone)
     }
 
-    /// Offers of agents whose machines are scheduled otherwise go: the next ones say so.
+    /// Rescinds the offers of agents whose maintenance schedule changed, so that new offers carry
+    /// the new unavailability.
     pub(super) fn maintenance_scheduled(&mut self, agents: &[AgentId]) -> Vec<Action> {
         let mut actions = self.void_inverse(agents);
         for agent_id in agents {
@@ -51,7 +52,7 @@ impl Core {
         actions
     }
 
-    /// An agent's machine is down: its session ends, and with it its offers.
+    /// Closes the session and rescinds the offers of an agent whose machine is down.
     pub(super) fn agent_shut_down(&mut self, agent_id: &AgentId) -> Vec<Action> {
         let mut actions = self.void_inverse(std::slice::from_ref(agent_id));
         let gone = self.offers.agent_lost(agent_id);

@@ -1,6 +1,6 @@
-//! What schedulers ask of this leader: every call but SUBSCRIBE and ACCEPT, checked in the order
-//! of spec §4.1. What has to outlive this leader is proposed, and answered when it is
-//! applied. Next: `accepting.rs`.
+//! Handles all scheduler calls except SUBSCRIBE and ACCEPT, with checks in the order given in
+//! docs/reference/scheduler-api.md. A call that must survive a failover is answered once it is
+//! applied.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -28,13 +28,13 @@ use crate::state::command::{CommandKind, Response};
 use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::KillRequest;
 
-/// What a call comes to.
+/// The way in which a call is processed.
 enum Follow {
-    /// The log has to know of it: it is answered when that does.
+    /// Propose this command and answer when it is applied.
     Log(CommandKind),
-    /// Likewise, of roles that offers are wanted for or not.
+    /// Like `Log`, for a change of the suppressed roles.
     Suppress(CommandKind),
-    /// This is done at once, and the call is answered.
+    /// Execute these actions and answer at once.
     Done(Vec<Action>),
 }
 
@@ -47,7 +47,7 @@ impl Follow {
     }
 }
 
-/// Calls.
+/// Incoming calls.
 impl Core {
     pub(crate) fn ask_arrived(
         &mut self,
@@ -60,13 +60,13 @@ impl Core {
             return vec![Action::AnswerAsk(ask_id, Err(refusal))];
         }
         if state.framework(&call.framework_id).is_none() {
-            // Another leader may have admitted it: only a read barrier shows that none did.
+            // Another leader may have subscribed the framework. Only a read barrier rules that out.
             return self.park_ask(ask_id, call);
         }
         self.ask_covered(state, (ask_id, call), now)
     }
 
-    /// The same once the state is known to be no old one.
+    /// Handles a call whose framework is known or that has passed a read barrier.
     pub(super) fn ask_covered(
         &mut self,
         state: &State,
@@ -96,7 +96,7 @@ impl Core {
         vec![Action::Propose(origin, Proposal::Plain { principal, source, kind })]
     }
 
-    /// What a call comes to, once nothing is against it.
+    /// Processes a call that passed all checks.
     fn follow(&mut self, state: &State, framework: &Framework, ask: Ask, now: Timestamp) -> Follow {
         let framework_id = framework.id.clone();
         match ask {
@@ -144,7 +144,7 @@ impl Core {
         }
     }
 
-    /// Rows 11 to 13 of spec §4.1.
+    /// Checks the call's principal, that the framework is subscribed, and the stream id.
     fn check_call(
         &self,
         framework: &Framework,
@@ -153,7 +153,8 @@ impl Core {
         if let Some(principal) = &call.principal
             && framework.info.principal.as_ref() != Some(principal)
         {
-            let words = format!("framework {} is not of principal '{principal}'", framework.id);
+            let words =
+                format!("framework {} does not belong to principal '{principal}'", framework.id);
             return Err(SchedulerRefusal::OtherPrincipal(words));
         }
         let stream = self.frameworks.stream(&framework.id);
@@ -185,7 +186,7 @@ impl Core {
         self.set_suppressed(framework, suppressed)
     }
 
-    /// Nothing, when it changes nothing.
+    /// Returns the command that sets the suppressed roles, or `None` if they are unchanged.
     fn set_suppressed(
         &mut self,
         framework: &Framework,
@@ -215,15 +216,15 @@ impl Core {
             return Follow::Done(Vec::new());
         }
         if task.kill == Some(KillRequest { grace }) {
-            // It is on record; the agent is asked once more.
+            // The kill is already in the log, so only resend it to the agent.
             let asked = Instruction::Kill { framework_id, task_id, grace };
             return Follow::done(self.sessions.instruct(&task.agent_id, asked));
         }
         Follow::Log(CommandKind::Kill { framework_id, task_id, grace })
     }
 
-    /// The end of a task is over when its framework has heard of it, and the log must know. Of
-    /// other statuses only the agent is told.
+    /// Proposes the acknowledgement of a terminal status, which completes the task. Other
+    /// acknowledgements go only to the agent.
     fn acknowledge(
         &mut self,
         framework: &Framework,
@@ -294,7 +295,7 @@ impl Core {
     }
 }
 
-/// Calls whose command came to its end.
+/// Completion of proposed calls.
 impl Core {
     pub(super) fn suppress_ended(&mut self, state: &State, framework_id: &FrameworkId) {
         if let Some(stream) = self.frameworks.stream_mut(framework_id) {
@@ -303,7 +304,8 @@ impl Core {
         self.tell_of_framework(state, framework_id);
     }
 
-    /// Tells the allocator what a framework wants, with what it was told to suppress meanwhile.
+    /// Updates the allocator's view of a framework, including suppressions that are still in
+    /// flight.
     pub(super) fn tell_of_framework(&mut self, state: &State, framework_id: &FrameworkId) {
         let Some(framework) = state.framework(framework_id) else { return };
         let stream = self.frameworks.stream(framework_id);
@@ -312,7 +314,7 @@ impl Core {
     }
 }
 
-/// The answer to a call whose command was decided.
+/// Returns the reply to a call whose command was decided.
 pub(crate) fn answer(ask_id: AskId, response: &Response) -> Action {
     let answer = match response {
         Response::Rejected(rejection) => Err(SchedulerRefusal::Invalid(rejection.to_string())),
@@ -331,8 +333,8 @@ pub(crate) fn answer(ask_id: AskId, response: &Response) -> Action {
     Action::AnswerAsk(ask_id, answer)
 }
 
-/// These roles, or all when there are none. None when the framework lacks one of them: all of
-/// the call is void.
+/// Returns the given roles, or all of the framework's if none is given. Returns `None` if it lacks
+/// one of them, in which case the whole call is ignored.
 fn own_roles(framework: &Framework, roles: &BTreeSet<Role>) -> Option<BTreeSet<Role>> {
     if roles.is_empty() {
         return Some(framework.info.roles.clone());

@@ -1,5 +1,5 @@
-//! SUBSCRIBE (spec §4.2): decided by the log, then a stream, and on it whatever the framework
-//! missed while it was away. Next: `scheduling.rs`.
+//! Handles SUBSCRIBE: proposes it, attaches the stream, and resends the statuses that the framework
+//! missed.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -36,7 +36,8 @@ impl Core {
                 Action::EndStream(subscribing.stream_id),
             ];
         }
-        // Whatever is against it is for the log to say: this master may have been deposed.
+        // Leave all validation to `apply`: this master may have been deposed and its state be
+        // stale.
         let proposal = Proposal::Plain {
             principal: subscribing.principal.clone(),
             source: Some(subscribing.source.clone()),
@@ -68,14 +69,15 @@ impl Core {
                     return actions;
                 };
                 self.counts.frameworks_subscribed += 1;
-                // Nobody hears of these: the new stream never knew them, the old one ends.
+                // No RESCIND is needed: the new stream never saw these offers, and the old one
+                // closes.
                 self.offers.framework_lost(&framework_id);
                 actions.extend(self.frameworks.opened(framework, stream_id, now));
                 self.offers.framework_came(framework);
                 actions.extend(self.catch_up(state, framework, now));
                 actions
             }
-            // Whoever asked has gone: the framework is told to the log as away.
+            // The scheduler disconnected meanwhile. The next check proposes its disconnection.
             Response::Subscribed { .. } => {
                 vec![Action::AnswerAsk(ask_id, Ok(())), Action::EndStream(stream_id)]
             }
@@ -119,7 +121,7 @@ impl Core {
         actions
     }
 
-    /// What a framework missed while it was away, or may have missed.
+    /// Resends the unacknowledged task and operation statuses of a framework.
     fn catch_up(&mut self, state: &State, framework: &Framework, now: Timestamp) -> Vec<Action> {
         self.repeats.forget(&framework.id);
         let unheard: BTreeSet<TaskId> = self.tasks.unheard(&framework.id).cloned().collect();
@@ -133,7 +135,7 @@ impl Core {
         self.say_backlog(state, &framework.id, now)
     }
 
-    /// A stream ended by itself: its framework is away, and nothing is offered to it.
+    /// Handles a stream that the scheduler closed: the framework gets no more offers.
     pub(crate) fn stream_ended(&mut self, stream_id: &StreamId) -> Vec<Action> {
         if let Some(framework_id) = self.frameworks.ended(stream_id) {
             self.offers.framework_went(&framework_id);
@@ -142,7 +144,7 @@ impl Core {
         Vec::new()
     }
 
-    /// Says what waits to be said to a framework, as much as may be said now.
+    /// Sends as much of a framework's backlog as the current credit allows.
     pub(crate) fn say_backlog(
         &mut self,
         state: &State,

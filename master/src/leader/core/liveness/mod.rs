@@ -1,8 +1,11 @@
-//! Who has been silent for how long, and what the log is told of it: first that an agent is
-//! away, and until when it is waited for; then that it is unreachable. The absence is replicated,
-//! so that the next leader goes on with it; what is here is soft and follows from the state, the
-//! sessions and the time. Must not know streams. Next: `liveness/timers.rs`, `liveness/guard.rs`,
-//! `agents.rs`.
+//! Detects silent agents and proposes their transitions: first to away, with a deadline, then to
+//! unreachable.
+//!
+//! The deadline is replicated, so the next leader continues it. The state here is soft and derives
+//! from the replicated state, the sessions and the time.
+//!
+//! - `timers.rs`: per-agent timers, ordered by time
+//! - `removal_limit.rs`: limits how many agents are marked unreachable
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -30,39 +33,40 @@ use crate::state::agents::activation::Activation;
 use crate::state::command::CommandKind;
 use crate::state::{Agent, State};
 
-/// Agents in one command that says they are away.
+/// Maximum number of agents marked away by one command.
 const DEPARTURES_PER_COMMAND_MAX: usize = 1_024;
-/// Commands about single agents that may be under way.
+/// Maximum number of per-agent commands in flight.
 const PROPOSED_MAX: usize = 512;
-/// When no agent has come back for this part of a ping timeout, the line has ended.
+/// Re-registration after an election counts as finished when no agent has returned for the ping
+/// timeout divided by this number.
 const LULLS_PER_PING: u32 = 15;
 
-/// What is known of all agents' presence.
+/// The liveness state of all agents.
 #[derive(Debug)]
 pub(crate) struct Liveness {
     pings: Pings,
     reregister_timeout: Duration,
-    /// When this leader began to wait for agents.
+    /// Time at which this leader started to wait for agents.
     began_at: Timestamp,
-    /// Whether it still has to look for those that have not come back to it.
+    /// The scan for agents that have not re-registered is still to run.
     is_to_sweep: bool,
-    /// Whether it had no quorum: agents could not come.
+    /// The quorum was lost, so agents could not connect.
     is_lame: bool,
-    /// Agents that have had a session since it began.
+    /// Agents that had a session since `began_at`.
     seen: BTreeSet<AgentId>,
-    /// When they were last found to be more, and how many then.
+    /// Time at which `seen` last grew, and its size then.
     last_growth: (Timestamp, usize),
-    /// Here, says the log, and without a session; by the beginning of that.
+    /// Agents that are present in the state but have no session, by the start of their silence.
     silent: Timers,
-    /// Away, and without a session; by the time at which they are unreachable.
+    /// Away agents without a session, by the time at which they become unreachable.
     away: Timers,
-    /// Away, says the log, and there all the same.
+    /// Agents that are away in the state but have a live session.
     astray: BTreeSet<AgentId>,
     draining: BTreeSet<AgentId>,
     guard: Guard,
-    /// Departures are proposed and not decided.
+    /// A proposal that marks agents away is in flight.
     is_departing: bool,
-    /// Other commands of these are.
+    /// Agents with a per-agent command in flight.
     proposed: BTreeSet<AgentId>,
 }
 
@@ -86,27 +90,26 @@ impl Liveness {
         }
     }
 
-    /// A term begins: nobody has come back to it yet, and all of them get the time for it. Who
-    /// has not is looked for once the first of them may be missed.
+    /// Starts a term. All agents get time to re-register before the scan for missing ones runs.
     pub(crate) fn take_office(&mut self, now: Timestamp) {
         *self = Self::new(self.pings, self.guard.removal(), self.reregister_timeout);
         self.began_at = now;
         self.is_to_sweep = true;
     }
 
-    /// This leader has no quorum: whoever is silent meanwhile is not to blame.
+    /// Records the loss of the quorum. Silence during it must not count against agents.
     pub(super) fn quorum_lost(&mut self) {
         self.is_lame = true;
     }
 
-    /// It has one again, and begins anew.
+    /// Restarts all timers after the quorum returns, keeping the proposals in flight.
     fn begin_anew(&mut self, now: Timestamp) {
         let (is_departing, proposed) = (self.is_departing, std::mem::take(&mut self.proposed));
         self.take_office(now);
         (self.is_departing, self.proposed) = (is_departing, proposed);
     }
 
-    /// An agent is another in the state, or its session came or went.
+    /// Updates an agent's timers after its record or its session changed.
     pub(super) fn follow(&mut self, agent: Option<&Agent>, agent_id: &AgentId, session: Session) {
         let presence = agent.map(|agent| agent.presence);
         let is_live = session == Session::Live;
@@ -134,22 +137,23 @@ impl Liveness {
         set(&mut self.draining, agent_id, is_draining);
     }
 
-    /// Departures were decided, or not: who is still silent is found at the next tick.
+    /// Completes a proposal that marks agents away. The next tick finds those that are still
+    /// silent.
     pub(super) fn departures_ended(&mut self) {
         self.is_departing = false;
     }
-    /// A command about an agent was decided.
+    /// Completes a per-agent command that was decided.
     pub(super) fn proposal_ended(&mut self, agent_id: &AgentId) {
         self.proposed.remove(agent_id);
     }
-    /// It was not: it is made again at the next tick.
+    /// Completes a per-agent command that was lost. The next tick proposes it again.
     pub(super) fn proposal_lost(&mut self, agent_id: &AgentId) {
         if self.proposed.remove(agent_id) && self.away.contains(agent_id) {
             self.guard.unmarked();
         }
     }
 
-    /// Time has passed, and there is a quorum.
+    /// Proposes all transitions that are due. Runs on each tick with a quorum.
     pub(crate) fn tick(
         &mut self,
         state: &State,
@@ -170,8 +174,8 @@ impl Liveness {
         actions
     }
 
-    /// Whether agents have had their time to come back: one ping timeout, and up to another one
-    /// while they still come. Who stands in line is not away.
+    /// Returns whether agents have had time to re-register: one ping timeout, or up to two while
+    /// they are still arriving. An agent that is queued for registration is not away.
     fn has_waited(&mut self, now: Timestamp) -> bool {
         if self.seen.len() > self.last_growth.1 {
             self.last_growth = (now, self.seen.len());
@@ -180,7 +184,7 @@ impl Liveness {
         now.since(self.began_at) >= self.pings.interval * if is_lull { 1 } else { 2 }
     }
 
-    /// Agents that have not come back since this leader began.
+    /// Starts timers for the agents that have not re-registered with this leader.
     fn sweep(&mut self, state: &State, sessions: &Sessions) {
         let since = self.began_at;
         for agent in state.counted_agents() {
@@ -190,7 +194,7 @@ impl Liveness {
         }
     }
 
-    /// Agents that have been silent for a whole ping timeout.
+    /// Proposes to mark away the agents that have been silent for a whole ping timeout.
     fn departures(&mut self, now: Timestamp) -> Option<Action> {
         if self.is_departing {
             return None;
@@ -214,7 +218,7 @@ impl Liveness {
         Some(propose(Origin::Absences, CommandKind::Depart { agents }))
     }
 
-    /// Agents that were back before the log heard that they were away.
+    /// Proposes the return of agents that reconnected before their departure was applied.
     fn returns(&mut self, state: &State) -> Vec<Action> {
         let astray: Vec<AgentId> = self.astray.iter().cloned().collect();
         let back = astray.into_iter().filter_map(|agent_id| {
@@ -224,7 +228,7 @@ impl Liveness {
         back.collect()
     }
 
-    /// Agents whose absence has lasted too long, as far as they may all be removed.
+    /// Proposes to mark overdue agents unreachable, within the removal limits.
     fn removals(&mut self, state: &State, sessions: &Sessions, now: Timestamp) -> Vec<Action> {
         let soon = now + self.pings.interval;
         let lost = self.away.iter().take_while(|(deadline, _)| *deadline <= soon);
@@ -259,8 +263,8 @@ impl Liveness {
         actions
     }
 
-    /// Agents that are lost within a ping timeout, and of which the log knows nothing yet. Those
-    /// that fell silent together are found one after the other, each at the time of its own pings.
+    /// Counts the agents that will be lost within a ping timeout but are not yet marked away.
+    /// Agents that fail together are detected one by one, since each has its own ping schedule.
     fn count_impending(&self, sessions: &Sessions, now: Timestamp) -> usize {
         let soon = now + self.pings.interval;
         let silent = self.silent.iter().filter(|(_, agent_id)| self.seen.contains(*agent_id));
@@ -268,7 +272,7 @@ impl Liveness {
         silent.count() + sessions.count_failing(now)
     }
 
-    /// Agents that are being drained and run nothing any more.
+    /// Proposes to complete the drain of agents that no longer run anything.
     fn drained(&mut self, state: &State) -> Vec<Action> {
         let is_empty = |id: &&AgentId| {
             let agent = state.agent(id);
@@ -281,27 +285,27 @@ impl Liveness {
         drained.collect()
     }
 
-    /// A command about an agent, unless one is under way or too many are.
+    /// Proposes a command for an agent, unless it has one in flight or the limit is reached.
     fn propose(&mut self, agent_id: AgentId, kind: CommandKind) -> Option<Action> {
         let may = self.proposed.len() < PROPOSED_MAX && self.proposed.insert(agent_id.clone());
         may.then(|| propose(Origin::Presence(agent_id), kind))
     }
 }
 
-/// Whether an agent has a session.
+/// The connection state of an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Session {
-    /// It has.
+    /// The agent has a live session.
     Live,
-    /// It has not.
+    /// The agent has no session.
     None {
-        /// When it was heard last, as far as this leader knows.
+        /// Time of the last contact known to this leader.
         since: Timestamp,
     },
 }
 
 impl Pings {
-    /// Silence after which an agent that this leader knew is unreachable.
+    /// Returns the silence after which an agent that this leader has seen is unreachable.
     pub(crate) fn timeout(self) -> Duration {
         self.interval.saturating_mul(self.missed_max.max(1))
     }
@@ -315,7 +319,7 @@ fn set(these: &mut BTreeSet<AgentId>, agent_id: &AgentId, is_one: bool) {
     }
 }
 
-/// An alarm about many agents.
+/// Proposes a cluster-wide alarm.
 fn raise(text: String) -> Action {
     Action::Propose(Origin::Nobody, Proposal::RaiseAlarm { agent_id: None, text })
 }

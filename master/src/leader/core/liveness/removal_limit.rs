@@ -1,6 +1,6 @@
-//! How many agents may be marked unreachable: a leader that would lose a large share of them at
-//! once has more likely lost its network than they their power. Then it marks none, says so
-//! once, and goes on a little after enough of them are back or given up. Next: `../agents.rs`.
+//! Limits how many agents are marked unreachable. If a large share fails at once, the cause is more
+//! likely the leader's network than the agents. The leader then marks none, raises one alarm, and
+//! resumes shortly after enough agents return or are marked gone.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,28 +12,28 @@ use resources::types::time::Timestamp;
 pub struct Share(pub u32);
 
 impl Share {
-    /// Everything.
+    /// 100%.
     pub const ALL: Self = Self(1_000_000);
 
-    /// Whether so many of so many are more.
+    /// Returns whether `part / whole` exceeds this share.
     const fn is_exceeded(self, part: usize, whole: usize) -> bool {
         (part as u128) * (Self::ALL.0 as u128) > (whole as u128) * (self.0 as u128)
     }
 }
 
-/// So many in any span of this length.
+/// A rate limit over a sliding window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rate {
-    /// How many, at least one.
+    /// Maximum count per window; at least one.
     pub count: usize,
-    /// In which time.
+    /// Length of the window.
     pub per: Duration,
 }
 
-/// How agents are marked unreachable.
+/// Limits on marking agents unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Removal {
-    /// `--recovery-agent-removal-limit`: with more than this at once, none is.
+    /// `--recovery-agent-removal-limit`: if a larger share fails at once, none is marked.
     pub limit: Share,
     /// `--agent-removal-rate-limit`.
     pub rate: Option<Rate>,
@@ -48,19 +48,19 @@ impl Default for Removal {
 #[derive(Debug)]
 pub(super) struct Guard {
     removal: Removal,
-    /// Losses within this time are at once.
+    /// Losses within this window count as simultaneous.
     span: Duration,
-    /// When agents were marked lately, oldest first.
+    /// Times at which agents were recently marked, oldest first.
     marked: VecDeque<Timestamp>,
-    /// When the loss was too large last, until a span has passed without that.
+    /// Time at which the limit was last exceeded. Cleared after one window below the limit.
     held_at: Option<Timestamp>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// So many may be marked now.
+    /// Up to this many agents may be marked now.
     Mark { at_most: usize },
-    /// None may; the alarm when that is news.
+    /// No agent may be marked. Carries the alarm text the first time.
     Hold { alarm: Option<String> },
 }
 
@@ -72,12 +72,13 @@ impl Guard {
         self.removal
     }
 
-    /// Whether it ever holds: only then has it to be told how many agents there are.
+    /// Returns whether a share limit is set. Without one, the caller need not count agents.
     pub(super) fn is_limited(&self) -> bool {
         self.removal.limit != Share::ALL
     }
 
-    /// With so many losses within the next span, of so many agents that are counted.
+    /// Decides how many agents may be marked, given the losses expected in the next window and the
+    /// number of registered agents.
     pub(super) fn judge(&mut self, now: Timestamp, losses: usize, counted: usize) -> Verdict {
         let Removal { limit, rate } = self.removal;
         let kept = rate.map_or(self.span, |rate| rate.per.max(self.span));
@@ -102,19 +103,19 @@ impl Guard {
         }
         self.held_at = self.held_at.filter(|at| now.since(*at) < self.span);
         if self.held_at.is_some() {
-            // Agents come back one after the other: the last ones get their time too.
+            // Agents return one by one, so give the last ones time too.
             return Verdict::Hold { alarm: None };
         }
         let at_most = rate.map_or(usize::MAX, |rate| rate.count.saturating_sub(within(rate.per)));
         Verdict::Mark { at_most }
     }
 
-    /// The last one is not, after all.
+    /// Undoes the last mark, after its proposal was lost.
     pub(super) fn unmarked(&mut self) {
         self.marked.pop_back();
     }
 
-    /// One is marked.
+    /// Records that an agent was marked.
     pub(super) fn marked(&mut self, now: Timestamp) {
         self.marked.push_back(now);
     }
@@ -147,7 +148,7 @@ mod tests {
             matches!(first, Verdict::Hold { alarm: Some(text) } if text.starts_with("6 of 10"))
         );
         assert_eq!(guard.judge(at(1), 6, 10), Verdict::Hold { alarm: None });
-        // One is back, or given up.
+        // One agent returned or was marked gone.
         assert_eq!(guard.judge(at(2), 5, 10), Verdict::Hold { alarm: None }, "others may follow");
         assert_eq!(guard.judge(at(16), 5, 10), Verdict::Mark { at_most: usize::MAX });
     }

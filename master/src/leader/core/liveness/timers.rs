@@ -1,11 +1,11 @@
-//! Points in time by agent, and agents by point in time. Next: `guard.rs`.
+//! Per-agent timers, indexed by agent and by time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 
-/// One point in time for each of some agents.
+/// At most one timestamp per agent.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     by_agent: BTreeMap<AgentId, Timestamp>,
@@ -13,14 +13,14 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// A timer begins; one that runs stays as it is.
+    /// Starts a timer. A running timer is left unchanged.
     pub(super) fn begin(&mut self, agent_id: &AgentId, at: Timestamp) {
         if !self.by_agent.contains_key(agent_id) {
             self.by_agent.insert(agent_id.clone(), at);
             self.by_time.insert((at, agent_id.clone()));
         }
     }
-    /// A timer ends, if there is one.
+    /// Cancels the agent's timer, if any.
     pub(super) fn end(&mut self, agent_id: &AgentId) {
         if let Some(at) = self.by_agent.remove(agent_id) {
             self.by_time.remove(&(at, agent_id.clone()));
@@ -29,7 +29,7 @@ impl Timers {
     pub(super) fn contains(&self, agent_id: &AgentId) -> bool {
         self.by_agent.contains_key(agent_id)
     }
-    /// All of them, the earliest first.
+    /// Iterates over all timers, earliest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Timestamp, &AgentId)> {
         self.by_time.iter().map(|(at, agent_id)| (*at, agent_id))
     }

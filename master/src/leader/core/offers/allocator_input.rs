@@ -1,5 +1,4 @@
-//! What the allocator is told of agents and frameworks, as values made from the state. Must not
-//! decide who gets what. Next: `ruling.rs`.
+//! Converts agents and frameworks from the replicated state into allocator input.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +21,8 @@ use crate::state::frameworks::Framework;
 use crate::state::{Agent, AgentStatus, State};
 
 impl Offers {
-    /// An agent came, went, or says other things of itself. Gives the offers that this voids.
+    /// Updates the allocator after an agent connected, disconnected or changed. Returns the offers
+    /// that this invalidates.
     pub(crate) fn agent_changed(
         &mut self,
         state: &State,
@@ -41,7 +41,7 @@ impl Offers {
         };
         self.allocator.agent_changed(agent_id, profile(agent));
         self.allocator.agent_resources(agent_id, resources(agent));
-        // What an agent holds that the log does not know must not be offered away.
+        // An agent that is out of sync may hold resources unknown to the log, so it is not offered.
         let is_in_step = match agent.status {
             AgentStatus::Registered => true,
             AgentStatus::Regressed(_) | AgentStatus::Diverged(_) => false,
@@ -56,15 +56,15 @@ impl Offers {
         lost
     }
 
-    /// What an agent has, or what of it is free, is not what it was. Costs next to nothing: it
-    /// is worked off before the next run.
+    /// Marks an agent's resources as changed. This is cheap: the update is deferred to the next
+    /// cycle.
     pub(crate) fn capacity_changed(&mut self, agent_id: &AgentId) {
         if !self.stale.contains(agent_id) {
             self.stale.insert(agent_id.clone());
         }
     }
-    /// Tells of all agents whose resources changed. Gives the offers that this voids: what they
-    /// hold is there no longer.
+    /// Updates the allocator for all stale agents. Returns the offers whose resources no longer
+    /// exist.
     pub(crate) fn tell(&mut self, state: &State) -> Vec<Offer> {
         let mut voided = Vec::new();
         for agent_id in std::mem::take(&mut self.stale) {
@@ -73,8 +73,8 @@ impl Offers {
         }
         voided
     }
-    /// Why a framework is offered nothing of some agents, as they are now. What that voids of its
-    /// offers is taken back by the next run.
+    /// Explains why a framework gets no offers from these agents. They stay marked stale, so that
+    /// the next cycle rescinds any invalid offers.
     pub(crate) fn explain(
         &mut self,
         state: &State,
@@ -100,9 +100,9 @@ impl Offers {
             self.allocator.agent_absent(agent_id, &agent.total);
         }
     }
-    /// Takes back what is out of an agent and is there no longer, the oldest offers standing
-    /// first. Nothing is offered twice, so that this finds only what operators' calls took while
-    /// it was being offered.
+    /// Withdraws an agent's offers whose resources no longer exist, keeping the oldest. Nothing is
+    /// offered twice, so this finds only resources that operator calls consumed while they were
+    /// offered.
     fn voided(&mut self, state: &State, agent_id: &AgentId) -> Vec<Offer> {
         let Some(numbers) = self.by_agent.get(agent_id) else { return Vec::new() };
         let Some(agent) = state.agent(agent_id) else { return Vec::new() };
@@ -125,37 +125,37 @@ impl Offers {
 
 /// Frameworks.
 impl Offers {
-    /// A framework says what it wants.
+    /// Updates the allocator's view of a framework.
     pub(crate) fn framework_changed(&mut self, framework: &Framework, suppressed: &BTreeSet<Role>) {
         self.allocator.framework_changed(&framework.id, view(framework, suppressed));
     }
-    /// It is there and may be offered something.
+    /// Activates a framework that subscribed.
     pub(crate) fn framework_came(&mut self, framework: &Framework) {
         self.framework_changed(framework, &framework.suppressed);
         self.allocator.framework_standing(&framework.id, Standing::Active);
         self.is_urgent = true;
     }
-    /// It is not. Its refusals end.
+    /// Deactivates a framework, withdraws its offers and clears its filters.
     pub(crate) fn framework_went(&mut self, framework_id: &FrameworkId) -> Vec<Offer> {
         let lost = self.framework_lost(framework_id);
         self.allocator.framework_standing(framework_id, Standing::Inactive);
         lost
     }
-    /// It is no more.
+    /// Removes a framework and withdraws its offers.
     pub(crate) fn framework_removed(&mut self, framework_id: &FrameworkId) -> Vec<Offer> {
         let lost = self.framework_lost(framework_id);
         self.allocator.framework_removed(framework_id);
         lost
     }
-    /// Its refusals and the suppression of these roles end. The framework has them all.
+    /// Clears the filters and the suppression of these roles, which the framework must have.
     pub(crate) fn revive(&mut self, framework_id: &FrameworkId, roles: &[Role]) {
-        // A role that is missing makes no difference: the caller has looked.
+        // The caller has validated the roles.
         let is_done = self.allocator.revive(framework_id, roles).is_ok();
         self.is_urgent |= is_done;
     }
-    /// It wants no offers in these roles.
+    /// Stops offers for these roles.
     pub(crate) fn suppress(&mut self, framework_id: &FrameworkId, roles: &[Role]) {
-        // As above.
+        // The caller has validated the roles.
         self.allocator.suppress(framework_id, roles).unwrap_or_default();
     }
 }
@@ -192,7 +192,7 @@ fn view(framework: &Framework, suppressed: &BTreeSet<Role>) -> FrameworkView {
         suppressed: suppressed.clone(),
         capabilities: capabilities(info),
         min_allocatable: min_allocatable.collect(),
-        // The edge takes none that do not parse; of an older master's, nothing is wanted of them.
+        // The API rejects invalid constraints. Any that an older master stored are ignored.
         constraints: offer_constraints(&framework.constraints).unwrap_or_else(|_| BTreeMap::new()),
     }
 }

@@ -1,5 +1,5 @@
-//! Offers that an ACCEPT has taken: held until the log has decided it, or the term ends; never
-//! given back on a timeout, because its outcome may still come. Next: `../accepting.rs`.
+//! Holds the offers of an ACCEPT until it is decided or the term ends. A timeout never releases
+//! them, because the ACCEPT may still be applied.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,55 +17,54 @@ use crate::leader::types::scheduler::{Offer, SchedulerCall};
 use crate::state::State;
 use crate::state::command::accept::Step;
 
-/// An ACCEPT that is under way.
+/// An ACCEPT in flight.
 #[derive(Debug)]
 pub(crate) struct Hold {
-    /// What it took, by number.
+    /// The held offers, with their sequence numbers.
     pub(crate) offers: Vec<(u64, Offer)>,
-    /// What it says, for the case that it is not taken.
+    /// The steps, kept to report failures if the ACCEPT is rejected.
     pub(crate) steps: Vec<Step>,
-    /// How long what is left is not wanted.
+    /// Duration of the filter for unused resources.
     pub(crate) refuse: Duration,
-    /// Through which stream the offers went out and it came.
+    /// The stream that carried the offers and the ACCEPT.
     pub(crate) stream_id: Option<StreamId>,
-    /// Repeats of it that came meanwhile.
+    /// Retries of the ACCEPT that arrived meanwhile.
     pub(crate) repeats: Vec<(AskId, Box<SchedulerCall>)>,
-    /// When it came.
+    /// Arrival time of the ACCEPT.
     pub(crate) since: Timestamp,
 }
 
-/// What came of the wish to take offers.
+/// The result of taking the offers of an ACCEPT.
 #[derive(Debug)]
 pub(crate) enum Taking {
-    /// They are held.
+    /// The offers are valid and were taken.
     Taken(Taken),
-    /// One of them is held already by this ACCEPT of the same framework.
+    /// One of the offers is already held by this earlier ACCEPT from the same framework.
     Held(AskId),
-    /// They cannot be used together, in words. Those of them that are this framework's own are
-    /// free again.
+    /// The offers are invalid. Those that belong to this framework were released.
     Invalid {
-        /// Why.
+        /// The error message.
         why: String,
-        /// How many were given back.
+        /// Number of offers released.
         discarded: usize,
     },
 }
 
-/// What offers hold together.
+/// The combined offers of an ACCEPT.
 #[derive(Debug)]
 pub(crate) struct Taken {
-    /// Of which agent.
+    /// The agent of all the offers.
     pub(crate) agent_id: AgentId,
-    /// In which role.
+    /// The role of all the offers.
     pub(crate) role: Role,
-    /// What.
+    /// The sum of the offered resources.
     pub(crate) resources: Resources,
-    /// Their numbers.
+    /// The offers, with their sequence numbers.
     pub(crate) offers: Vec<(u64, Offer)>,
 }
 
 impl Offers {
-    /// Takes the offers of an ACCEPT, all or none (spec §2.3, step 1).
+    /// Takes the offers of an ACCEPT, either all or none.
     pub(crate) fn take(&mut self, framework_id: &FrameworkId, ids: &[OfferId]) -> Taking {
         if let Some(ask_id) = self.held_of(framework_id, ids) {
             return Taking::Held(ask_id);
@@ -98,7 +97,7 @@ impl Offers {
         let mut first: Option<&Offer> = None;
         for id in ids {
             if !seen.insert(id) {
-                return Err(format!("offer {id} is named twice"));
+                return Err(format!("offer {id} is listed twice"));
             }
             let number = self.number_of(id);
             let number = number.ok_or_else(|| format!("offer {id} is no longer valid"))?;
@@ -108,16 +107,16 @@ impl Offers {
             }
             let first = first.get_or_insert(offer);
             if first.role != offer.role {
-                return Err(format!("offers {} and {id} are for two roles", first.offer_id));
+                return Err(format!("offers {} and {id} are for different roles", first.offer_id));
             }
             if first.agent_id != offer.agent_id {
-                return Err(format!("offers {} and {id} are of two agents", first.offer_id));
+                return Err(format!("offers {} and {id} are for different agents", first.offer_id));
             }
         }
-        if first.is_some() { Ok(()) } else { Err("no offer is named".to_owned()) }
+        if first.is_some() { Ok(()) } else { Err("no offer was given".to_owned()) }
     }
 
-    /// The ACCEPT of this framework that holds one of these offers.
+    /// Returns this framework's ACCEPT in flight that holds one of these offers.
     fn held_of(&self, framework_id: &FrameworkId, ids: &[OfferId]) -> Option<AskId> {
         if self.holds.is_empty() {
             return None;
@@ -132,20 +131,20 @@ impl Offers {
         })
     }
 
-    /// The ACCEPT is proposed: what it took is held until it is decided.
+    /// Holds the offers of a proposed ACCEPT until it is decided.
     pub(crate) fn hold(&mut self, ask_id: AskId, hold: Hold) {
         for (number, _) in &hold.offers {
             self.held_by.insert(*number, ask_id);
         }
         self.holds.insert(ask_id, hold);
     }
-    /// The same ACCEPT came again: it is looked at when the first one is decided.
+    /// Queues a retry of an ACCEPT until the original is decided.
     pub(crate) fn repeat(&mut self, held_by: AskId, repeat: (AskId, Box<SchedulerCall>)) {
         if let Some(hold) = self.holds.get_mut(&held_by) {
             hold.repeats.push(repeat);
         }
     }
-    /// The ACCEPT is decided, or never proposed.
+    /// Removes the hold of an ACCEPT that was decided or never proposed.
     pub(crate) fn let_go(&mut self, ask_id: AskId) -> Option<Hold> {
         let hold = self.holds.remove(&ask_id)?;
         for (number, _) in &hold.offers {
@@ -153,14 +152,14 @@ impl Offers {
         }
         Some(hold)
     }
-    /// Nobody can say yet whether the ACCEPT will be applied: what it took stays held until the
-    /// term ends. Gives the repeats that nobody can answer either.
+    /// Keeps the offers of an ACCEPT with an unknown outcome held until the term ends. Returns its
+    /// queued retries, whose outcome is unknown too.
     pub(crate) fn keep_holding(&mut self, ask_id: AskId) -> Vec<(AskId, Box<SchedulerCall>)> {
         let hold = self.holds.get_mut(&ask_id);
         hold.map(|hold| std::mem::take(&mut hold.repeats)).unwrap_or_default()
     }
 
-    /// What was held and not used is free again, and what was offered and not wanted is refused.
+    /// Releases the offers of an applied ACCEPT and installs a filter for the unused resources.
     pub(crate) fn settle(
         &mut self,
         state: &State,
@@ -169,7 +168,7 @@ impl Offers {
         now: Timestamp,
     ) {
         let Some((_, first)) = hold.offers.first() else { return };
-        // What the ACCEPT uses is told before anything is given back.
+        // Record the new usage first, so that used resources never appear free.
         self.stale.remove(&first.agent_id);
         self.tell_of(state, &first.agent_id);
         for (_, offer) in &hold.offers {
@@ -179,27 +178,28 @@ impl Offers {
         let refused = Given { resources: &unused, ..given(first) };
         self.allocator.refuse(refused, hold.refuse, now);
     }
-    /// Nothing came of an ACCEPT: its offers are free again, and nothing is refused.
+    /// Releases the offers of a failed ACCEPT without a filter.
     pub(crate) fn discard(&mut self, offers: &[(u64, Offer)]) {
         for (_, offer) in offers {
             self.allocator.give_back(given(offer));
         }
     }
-    /// An ACCEPT was never proposed, and may come again: its offers are out as they were.
+    /// Makes the offers of an ACCEPT that was never proposed outstanding again, so that it can be
+    /// retried.
     pub(crate) fn restore(&mut self, hold: Hold) {
         let since = hold.since;
         for (number, offer) in hold.offers {
             self.put_out(number, offer, since);
         }
     }
-    /// A framework declines what it accepts for nothing.
+    /// Declines the offers of an ACCEPT that has no operations.
     pub(crate) fn decline_taken(&mut self, taken: &Taken, refuse: Duration, now: Timestamp) {
         for (_, offer) in &taken.offers {
             self.allocator.decline(given(offer), refuse, now);
         }
     }
-    /// Before an ACCEPT destroys a shared volume, the others' offers of it go, if the operation
-    /// would apply: those before it are tried in turn, and no task uses the volume.
+    /// Rescinds other offers of the shared volumes that an ACCEPT destroys. Does so only if the
+    /// DESTROY would succeed after the preceding operations and no task uses the volume.
     pub(crate) fn make_room_for(
         &mut self,
         state: &State,

@@ -1,7 +1,13 @@
-//! Offers of this term: which are out, which an ACCEPT that is under way holds, and the allocator
-//! that makes them. Soft: all of it ends with the term, and no id is ever used twice. Must not
-//! know streams or the log. Next: `offers/feeding.rs`, `offers/ruling.rs`, `offers/room.rs`,
-//! `offers/holds.rs`.
+//! Tracks the offers of the current term and drives the allocator that produces them.
+//!
+//! Offers are soft state and end with the term. Offer ids contain the term, so none is reused.
+//! Rebuilding the allocator and creating offers both run in slices, to keep the event loop
+//! responsive.
+//!
+//! - `allocator_input.rs`: feeds agents and frameworks to the allocator
+//! - `holds.rs`: offers held by an ACCEPT in flight
+//! - `quota.rs`: rescinds offers when quota, weights or guards change
+//! - `rescind.rs`: rescinds offers that an operator call or a DESTROY needs
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -33,38 +39,38 @@ use crate::leader::types::event::{AskId, CallId};
 use crate::leader::types::scheduler::Offer;
 use crate::state::{Agent, State};
 
-/// Agents that a new leader's allocator takes in between two other events: about 2 ms.
+/// Number of agents that a new leader loads into the allocator per slice, about 2 ms of work.
 const AGENTS_PER_SLICE: usize = 500;
-/// Offers that are made between two ticks: some 10 ms.
+/// Maximum number of offers created per tick, about 10 ms of work.
 const OFFERS_PER_SLICE: usize = 2_000;
 
-/// All offers of the term.
+/// The offers of the current term.
 #[derive(Debug)]
 pub(crate) struct Offers {
     settings: Settings,
-    /// Time after which an unused offer is taken back.
+    /// Age at which an unused offer is rescinded.
     timeout: Option<Duration>,
     term: Term,
     allocator: Allocator,
-    /// The number of the last offer.
+    /// Sequence number of the last offer.
     made: u64,
     outstanding: BTreeMap<u64, Outstanding>,
     by_agent: BTreeMap<AgentId, BTreeSet<u64>>,
     by_framework: BTreeMap<FrameworkId, BTreeSet<u64>>,
-    /// Offers of an ACCEPT that is proposed and not decided.
+    /// Offers held by each ACCEPT in flight.
     holds: BTreeMap<AskId, Hold>,
     held_by: BTreeMap<u64, AskId>,
-    /// What operators' calls that are proposed and not decided will take.
+    /// Resources that operator calls in flight will consume.
     wanted: BTreeMap<AgentId, BTreeMap<CallId, Vec<Resource>>>,
     wanted_of: BTreeMap<CallId, Vec<AgentId>>,
-    /// What the allocator has given and nobody was offered yet.
+    /// Allocations that have not been turned into offers yet.
     unmade: VecDeque<Allocation>,
-    /// Agents whose resources may have changed since the allocator was told.
+    /// Agents whose resources may have changed since the allocator was last updated.
     stale: BTreeSet<AgentId>,
-    /// Agents that a new leader has not told the allocator of yet.
+    /// Agents that a new leader has not yet loaded into the allocator.
     untold: VecDeque<AgentId>,
     is_ready: bool,
-    /// When the next run is due, and whether one is due at once.
+    /// Time of the next allocation cycle. `is_urgent` requests one immediately.
     run_at: Timestamp,
     is_urgent: bool,
 }
@@ -99,7 +105,7 @@ impl Offers {
         }
     }
 
-    /// A term begins: the allocator is made anew from the state, in slices.
+    /// Starts a term and begins to rebuild the allocator from the state.
     pub(crate) fn take_office(&mut self, state: &State, term: Term, now: Timestamp) {
         self.forget();
         self.term = term;
@@ -111,22 +117,22 @@ impl Offers {
             self.framework_changed(framework, &framework.suppressed);
         }
     }
-    /// Everything soft ends with the term.
+    /// Discards all offers and the allocator.
     pub(super) fn forget(&mut self) {
         *self = Self::new(self.settings.clone(), self.timeout);
     }
-    /// Whether the allocator still has to take in the state of a new leader.
+    /// Returns whether the allocator is still being rebuilt after an election.
     pub(crate) fn is_rebuilding(&self) -> bool {
         !self.is_ready && self.term != Term(0)
     }
-    /// One slice of that.
+    /// Loads one slice of agents into the allocator.
     pub(super) fn rebuild(&mut self, state: &State) {
         if !self.is_rebuilding() {
             return;
         }
         for _ in 0..AGENTS_PER_SLICE {
             let Some(agent_id) = self.untold.pop_front() else { break };
-            // One that is live by now was told of when it came.
+            // An agent that is already live was loaded when it registered.
             self.tell_of(state, &agent_id);
         }
         let left = self.allocator.rebuild(AGENTS_PER_SLICE);
@@ -136,13 +142,13 @@ impl Offers {
         }
     }
 
-    /// Whether the allocator is to run: it is time, or something came that does not wait for
-    /// the time (spec §8.1).
+    /// Returns whether an allocation cycle is due, by the interval or because an event triggered
+    /// one.
     pub(super) fn is_run_due(&self, now: Timestamp) -> bool {
         self.is_ready && (now >= self.run_at || self.is_urgent)
     }
-    /// Runs the allocator, and makes offers of what it gave: by framework and role, in slices.
-    /// What is left of one run is made at the next.
+    /// Runs an allocation cycle and creates one slice of offers, grouped by framework and role.
+    /// Later calls finish the remainder before a new cycle starts.
     pub(crate) fn run(&mut self, state: &State, now: Timestamp) -> Vec<(FrameworkId, Vec<Offer>)> {
         let is_late = !self.unmade.is_empty();
         if !is_late {
@@ -168,7 +174,7 @@ impl Offers {
         }
         self.is_urgent |= !self.unmade.is_empty();
         if is_late {
-            // What was given some time ago may be there no longer.
+            // Resources allocated in an earlier tick may be gone, so recheck these agents.
             let agents = made.iter().flat_map(|(_, offers)| offers).map(|offer| &offer.agent_id);
             self.stale.extend(agents.cloned());
         }
@@ -215,7 +221,7 @@ impl Offers {
         (!offers.is_empty()).then_some((framework_id, offers))
     }
 
-    /// What was given and is not offered yet goes back, where it is meant.
+    /// Returns to the allocator the matching allocations that are not offered yet.
     fn unmake(&mut self, is_meant: impl Fn(&FrameworkId, &AgentId) -> bool) {
         for mut allocation in std::mem::take(&mut self.unmade) {
             let Allocation { framework_id, role, parts } = &mut allocation;
@@ -231,13 +237,14 @@ impl Offers {
         }
     }
 
-    /// A name that no offer has had and none will have.
+    /// Returns a new, unique offer id.
     pub(super) fn fresh_id(&mut self, state: &State) -> Option<OfferId> {
         self.made += 1;
         Some(offer_id(state.cluster_id()?, self.term, self.made))
     }
 
-    /// What of a part no operator's call that is under way takes; the rest goes back.
+    /// Returns the part of an allocation that no operator call in flight needs, and releases the
+    /// rest.
     fn without_wanted(&mut self, given: Given<'_>) -> Resources {
         let Some(calls) = self.wanted.get(given.agent_id) else { return given.resources.clone() };
         let mut rest = given.resources.clone();
@@ -256,14 +263,14 @@ impl Offers {
         self.outstanding.insert(number, Outstanding { offer, since });
     }
 
-    /// Takes an offer in, whatever for. Its resources stay held.
+    /// Removes an outstanding offer. Its resources stay held in the allocator.
     fn take_in(&mut self, number: u64) -> Option<Offer> {
         let Outstanding { offer, since: _ } = self.outstanding.remove(&number)?;
         forget_number(&mut self.by_agent, &offer.agent_id, number);
         forget_number(&mut self.by_framework, &offer.framework_id, number);
         Some(offer)
     }
-    /// Takes offers in; their resources are free again and not refused.
+    /// Removes offers and releases their resources without a filter.
     fn take_back(&mut self, numbers: impl IntoIterator<Item = u64>) -> Vec<Offer> {
         let mut taken = Vec::new();
         for number in numbers {
@@ -281,24 +288,24 @@ impl Offers {
     }
 }
 
-/// Offers that end.
+/// Removal of offers.
 impl Offers {
-    /// All offers of an agent: it went, or may not be offered now.
+    /// Withdraws all offers of an agent that disconnected or cannot be offered.
     pub(super) fn agent_lost(&mut self, agent_id: &AgentId) -> Vec<Offer> {
         self.unmake(|_, of| of == agent_id);
         let numbers = self.by_agent.get(agent_id).cloned().unwrap_or_default();
         self.take_back(numbers)
     }
-    /// All offers of a framework: it went, or is there anew.
+    /// Withdraws all offers of a framework that disconnected or resubscribed.
     pub(super) fn framework_lost(&mut self, framework_id: &FrameworkId) -> Vec<Offer> {
         self.unmake(|of, _| of == framework_id);
         let numbers = self.by_framework.get(framework_id).cloned().unwrap_or_default();
         self.take_back(numbers)
     }
-    /// Those offers of a framework that are for roles which it no longer has.
+    /// Withdraws a framework's offers for roles that it no longer has.
     pub(super) fn roles_lost(&mut self, state: &State, framework_id: &FrameworkId) -> Vec<Offer> {
         let Some(framework) = state.framework(framework_id) else { return Vec::new() };
-        // Whatever was meant for the old roles is given anew.
+        // Pending allocations may be for the old roles, so allocate them again.
         self.unmake(|of, _| of == framework_id);
         let numbers = self.by_framework.get(framework_id).cloned().unwrap_or_default();
         let is_lost = |number: &u64| {
@@ -308,7 +315,7 @@ impl Offers {
         let lost: Vec<u64> = numbers.into_iter().filter(is_lost).collect();
         self.take_back(lost)
     }
-    /// Those that were out for too long.
+    /// Withdraws the offers that exceeded the offer timeout.
     pub(super) fn expired(&mut self, now: Timestamp) -> Vec<Offer> {
         let Some(timeout) = self.timeout else { return Vec::new() };
         let is_old = |outstanding: &Outstanding| now.since(outstanding.since) >= timeout;
@@ -316,7 +323,8 @@ impl Offers {
         let old: Vec<u64> = old.map(|(number, _)| *number).collect();
         self.take_back(old)
     }
-    /// DECLINE. Ids that are unknown or another's are ignored. Says how many were given back.
+    /// Handles DECLINE and returns the number of offers declined. Ids that are unknown or belong to
+    /// another framework are ignored.
     pub(super) fn decline(
         &mut self,
         framework_id: &FrameworkId,
@@ -336,7 +344,7 @@ impl Offers {
         }
         declined
     }
-    /// Takes an offer back for somebody else; its framework is not offered the same at once.
+    /// Rescinds an offer and installs a default filter, so that it is not repeated at once.
     fn rescind(&mut self, number: u64, now: Timestamp) -> Option<Offer> {
         let offer = self.take_in(number)?;
         self.allocator.decline(given(&offer), REFUSE_DEFAULT, now);
@@ -344,9 +352,9 @@ impl Offers {
     }
 }
 
-/// Looking up.
+/// Queries.
 impl Offers {
-    /// Outstanding offers by id.
+    /// Looks up outstanding offers by id.
     pub(crate) fn find(&self, ids: &[OfferId]) -> Vec<Option<Offer>> {
         let find = |id: &OfferId| {
             let number = self.number_of(id);
@@ -354,13 +362,13 @@ impl Offers {
         };
         ids.iter().map(find).collect()
     }
-    /// All outstanding offers, oldest first.
+    /// Returns all outstanding offers, oldest first.
     pub(super) fn all(&self) -> Vec<Offer> {
         self.outstanding.values().map(|outstanding| outstanding.offer.clone()).collect()
     }
 }
 
-/// An offer as the allocator knows it.
+/// Returns the allocator's view of an offer.
 fn given(offer: &Offer) -> Given<'_> {
     Given {
         framework_id: &offer.framework_id,

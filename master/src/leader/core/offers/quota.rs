@@ -1,6 +1,5 @@
-//! Quota and weights as the allocator is told of them, and the offers that a change of them takes
-//! back (spec §5.2). None of these is refused by its framework: what is left of it comes again
-//! with the next run. Next: `room.rs`.
+//! Passes quota, weights and owner guards to the allocator, and rescinds the offers that a change
+//! affects. No filter is installed, so the resources can be offered again in the next cycle.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +13,7 @@ use crate::state::State;
 use crate::state::frameworks::Framework;
 
 impl Offers {
-    /// Tells a new leader's allocator of all rules. Says whether there is any quota.
+    /// Loads all rules into a new leader's allocator. Returns whether any quota is set.
     pub(super) fn feed_rules(&mut self, state: &State) -> bool {
         for (role, weight) in state.weights() {
             self.allocator.set_weight(role, Some(weight.millionths()));
@@ -28,7 +27,8 @@ impl Offers {
         has_quota
     }
 
-    /// GUARD_ROLE: offers go that hold what is another owner's from now on.
+    /// Handles GUARD_ROLE: withdraws offers with resources that are now restricted to another
+    /// owner.
     pub(crate) fn guard_updated(&mut self, state: &State) -> Vec<Offer> {
         let guarded = state.guarded_roles();
         self.allocator.set_guarded_roles(guarded.clone());
@@ -42,8 +42,8 @@ impl Offers {
         self.take_back(going)
     }
 
-    /// UPDATE_QUOTA and REMOVE_QUOTA: offers of these roles go until they are within their
-    /// limits, then others' until what guarantees miss is free.
+    /// Handles UPDATE_QUOTA and REMOVE_QUOTA: withdraws these roles' offers until they are within
+    /// their limits, then other offers until the unmet guarantees can be satisfied.
     pub(crate) fn quota_updated(&mut self, state: &State, roles: &[Role]) -> Vec<Offer> {
         let mut gone = self.feed_quota(state, roles);
         for role in roles {
@@ -57,8 +57,8 @@ impl Offers {
         gone
     }
 
-    /// SET_QUOTA: all offers of one agent after the other go, until they held what is guaranteed
-    /// and came from as many agents as the roles have frameworks.
+    /// Handles SET_QUOTA: withdraws offers agent by agent, until they cover the guarantees and span
+    /// as many agents as the roles have frameworks.
     pub(crate) fn quota_set(&mut self, state: &State, roles: &[Role]) -> Vec<Offer> {
         let mut gone = self.feed_quota(state, roles);
         let mut wanted = Quantities::default();
@@ -84,7 +84,8 @@ impl Offers {
         gone
     }
 
-    /// UPDATE_WEIGHTS: all offers go, if a framework is in one of the roles or below it.
+    /// Handles UPDATE_WEIGHTS: withdraws all offers if any framework is in one of the roles or
+    /// their subroles.
     pub(crate) fn weights_updated(&mut self, state: &State, roles: &[Role]) -> Vec<Offer> {
         for role in roles {
             let weight = state.weight(role).map(resources::cluster::weight::Weight::millionths);
@@ -100,7 +101,7 @@ impl Offers {
         self.take_back(all)
     }
 
-    /// Gives the offers that turn out to be void while everything is brought up to date.
+    /// Updates the allocator's quotas and stale agents. Returns the offers found to be invalid.
     fn feed_quota(&mut self, state: &State, roles: &[Role]) -> Vec<Offer> {
         for role in roles {
             let quota = state.quota(role).cloned().unwrap_or_default();
@@ -109,7 +110,8 @@ impl Offers {
         if self.outstanding.is_empty() { Vec::new() } else { self.tell(state) }
     }
 
-    /// The oldest offer of the role, or below it, with something of which the role has too much.
+    /// Returns the oldest offer in the role's subtree with a resource that exceeds the role's
+    /// limit.
     fn next_above_limits(&mut self, role: &Role) -> Option<u64> {
         if self.outstanding.is_empty() {
             return None;
@@ -118,7 +120,8 @@ impl Offers {
         self.oldest(&kinds, |_, offer| is_at(&offer.role, role))
     }
 
-    /// The oldest offer with something that guarantees miss, whose own role can do without.
+    /// Returns the oldest offer with a resource that unmet guarantees need and that its own role
+    /// can spare.
     fn next_for_guarantees(&mut self) -> Option<u64> {
         if self.outstanding.is_empty() {
             return None;

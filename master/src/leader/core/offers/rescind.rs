@@ -1,6 +1,5 @@
-//! Offers that have to go for somebody else: for an operator's call that the free resources do
-//! not suffice for (only those that it needs, spec decision A16), and for the DESTROY of a shared
-//! volume that others were offered too. Next: `holds.rs`.
+//! Rescinds the offers that conflict with an operation: just enough to satisfy an operator
+//! call, and all offers of a shared volume that is being destroyed.
 
 use resources::operation::Operation;
 use resources::resource::Resource;
@@ -15,8 +14,8 @@ use crate::leader::types::scheduler::Offer;
 use crate::state::State;
 
 impl Offers {
-    /// Makes room for an operator's call that passed its early check, and keeps what it takes
-    /// from being offered until it is decided. Gives the offers that had to go.
+    /// Rescinds the offers that a validated operator call needs, and keeps its resources out of new
+    /// offers until it is decided. Returns the rescinded offers.
     pub(crate) fn make_room(
         &mut self,
         state: &State,
@@ -41,7 +40,7 @@ impl Offers {
         }
         rescinded
     }
-    /// An operator's call is decided, or never will be.
+    /// Releases the claims of an operator call that completed.
     pub(crate) fn room_used(&mut self, call_id: CallId) {
         for agent_id in self.wanted_of.remove(&call_id).unwrap_or_default() {
             let Some(calls) = self.wanted.get_mut(&agent_id) else { continue };
@@ -52,7 +51,7 @@ impl Offers {
         }
     }
 
-    /// Whether anything is or may be offered to anybody.
+    /// Returns whether there is an active framework or an outstanding offer.
     fn has_takers(&self) -> bool {
         self.allocator.has_takers() || !self.outstanding.is_empty()
     }
@@ -76,7 +75,7 @@ impl Offers {
         }
         let mut free = self.allocator.free(agent_id);
         if let Some(agent) = state.agent(agent_id) {
-            // A command may use what the agent has not confirmed yet.
+            // A command may use resources that the agent has not confirmed yet.
             free.add_all(&agent.unconfirmed());
         }
         while let Err(missing) = try_all(&free, operations) {
@@ -90,7 +89,8 @@ impl Offers {
         rescinded
     }
 
-    /// An offer that suffices alone, or else the first that holds some of what is missing.
+    /// Picks an offer that is sufficient on its own, or else the first with some of the missing
+    /// resources.
     fn next_to_go(
         &self,
         agent_id: &AgentId,
@@ -112,7 +112,7 @@ impl Offers {
         candidates.iter().find(suffices).or(candidates.first()).copied()
     }
 
-    /// The shared volumes of a DESTROY are offered to nobody else any more.
+    /// Rescinds all offers that contain a shared volume of a DESTROY.
     pub(super) fn rescind_shared(
         &mut self,
         agent_id: &AgentId,
@@ -134,7 +134,8 @@ impl Offers {
     }
 }
 
-/// Whether the operations apply one after the other; if not, what the first that does not takes.
+/// Applies the operations in order to a copy of `free`. On failure, returns the resources that the
+/// failing operation consumes.
 fn try_all(free: &Resources, operations: &[&Operation]) -> Result<(), Vec<Resource>> {
     let mut left = free.clone();
     for operation in operations {

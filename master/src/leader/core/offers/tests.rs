@@ -1,4 +1,4 @@
-//! Offers of a cluster that is larger than one slice of them. Next: `../offers.rs`.
+//! Tests offer creation in a cluster with more agents than fit into one slice.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// So many live agents, and a framework that wants them all.
+    /// Creates a cluster with this many live agents and one framework.
     fn new(agents: usize) -> Self {
         let framework_id = FrameworkId::parse("c-0000").unwrap();
         let offers = Offers::new(Settings::default(), None);
@@ -67,7 +67,7 @@ impl Cluster {
         self.state.apply(now, &Command { principal, source, key, if_versions, kind });
     }
 
-    /// How many offers the next run makes.
+    /// Runs one slice and returns the number of offers created.
     fn run(&mut self) -> usize {
         let made = self.offers.run(&self.state, Timestamp::default());
         made.iter().map(|(_, offers)| offers.len()).sum()
@@ -99,16 +99,16 @@ fn registration(number: usize) -> Registration {
     }
 }
 
-/// A leader with many agents must not be silent until all of them are offered.
+/// A leader with many agents must stay responsive while it offers them all.
 #[test]
 fn all_agents_are_offered_a_slice_at_a_time() {
     let mut cluster = Cluster::new(OFFERS_PER_SLICE + 10);
     assert_eq!(cluster.run(), OFFERS_PER_SLICE);
-    assert!(cluster.offers.is_run_due(Timestamp::default()), "the rest waits for nothing");
+    assert!(cluster.offers.is_run_due(Timestamp::default()), "the rest is due at once");
     assert_eq!(cluster.run(), 10);
     assert_eq!(cluster.run(), 0);
     assert!(!cluster.offers.is_run_due(Timestamp::default()));
-    assert_eq!(cluster.offers.all().len(), OFFERS_PER_SLICE + 10, "each of them once");
+    assert_eq!(cluster.offers.all().len(), OFFERS_PER_SLICE + 10, "one offer per agent");
 }
 
 #[test]
@@ -126,5 +126,5 @@ fn what_was_given_and_not_offered_goes_back_with_its_agent_or_framework() {
     assert_eq!(cluster.run(), 0);
     let framework = cluster.state.framework(&framework_id).unwrap();
     cluster.offers.framework_came(framework);
-    assert_eq!(cluster.run() + cluster.run(), OFFERS_PER_SLICE + 10, "all of it was free again");
+    assert_eq!(cluster.run() + cluster.run(), OFFERS_PER_SLICE + 10, "everything was released");
 }

@@ -1,6 +1,5 @@
-//! When an agent that may not register now shall come again: never, as it sees fit, or at its
-//! turn, when so many register that the log cannot take them all at once. Next:
-//! `../messages.rs`.
+//! Tells a rejected agent whether and when to retry. Retries are spread out when more agents
+//! register than the log can take at once.
 
 use std::time::Duration;
 
@@ -9,14 +8,14 @@ use resources::types::time::Timestamp;
 
 use crate::state::command::rejection::RegistrationRefusal;
 
-/// Registrations that may be proposed and not decided.
+/// Maximum number of registrations in flight.
 pub(super) const ADMISSIONS_IN_FLIGHT_MAX: usize = 2_000;
-/// Agents that are asked to come again within each second.
+/// Number of retries scheduled per second.
 const TURNS_PER_SECOND: u32 = 2_000;
-/// The longest that an agent is asked to wait: it may have to wait again.
+/// Maximum retry delay. The agent may be rejected again after it.
 const TURN_MAX: Duration = Duration::from_secs(30);
 
-/// What a refused agent does next.
+/// The instructions sent to an agent with a rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Turn {
     retry: Retry,
@@ -44,10 +43,10 @@ impl From<&RegistrationRefusal> for Turn {
     }
 }
 
-/// Agents that were turned away, each with its place in the time to come.
+/// Assigns consecutive retry slots to agents that were rejected because of load.
 #[derive(Debug)]
 pub(super) struct TurnedAway {
-    /// The first moment that nobody was given.
+    /// The first unassigned slot.
     free_at: Timestamp,
 }
 
@@ -56,7 +55,7 @@ impl TurnedAway {
         Self { free_at: Timestamp::from_nanos(0) }
     }
 
-    /// The turn of the next one.
+    /// Assigns the next slot.
     pub(super) fn next(&mut self, now: Timestamp) -> Turn {
         let soonest = now + Duration::from_secs(1);
         let latest = now + TURN_MAX;
@@ -80,7 +79,7 @@ mod tests {
             next(100);
         }
         assert_eq!(next(100), Duration::from_secs(2));
-        // Nobody is asked to wait for longer than is reasonable, and nobody waits for the past.
+        // The delay is capped, and slots in the past are skipped.
         for _ in 0..100_000 {
             next(100);
         }

@@ -20,11 +20,11 @@ use crate::leader::types::event::{Action, Origin, Proposal, SessionId};
 use crate::state::State;
 use crate::state::command::Standing;
 
-/// How soon the newcomer asks again.
+/// Delay before the newcomer retries.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// How long the connected agent has to answer before an equally intact newcomer replaces it.
+/// Time for the connected agent to answer before an equally intact newcomer replaces it.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Newcomers that are checked at once for one work directory. Others wait their turn.
+/// Maximum number of concurrent checks per work directory. Further newcomers retry later.
 const PROBES_MAX: usize = 64;
 
 /// The agent that registered on a session.
@@ -58,7 +58,7 @@ pub(super) struct Probe {
 /// The defects of one copy of a work directory. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Damage {
-    /// As on a copy of the checkpoint without the data.
+    /// Typical of a copy of the checkpoint without the data.
     lacks_every_volume: bool,
     /// Ranks above the next field: an old copy does not even know which volumes it lacks.
     is_outdated: bool,

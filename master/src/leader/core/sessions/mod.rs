@@ -1,7 +1,11 @@
-//! Agents' sessions under this leader: who is live, which orders each was sent, what each
-//! reported since the last batch, when each was pinged. Soft: all of it ends with the term.
-//! Must not know queues or sockets. Next: `sessions/reports.rs`,
-//! `sessions/registering.rs`, `sessions/duplicates.rs`, `sessions/turns.rs`, `sessions/pings.rs`.
+//! Tracks agent sessions: which agents are live, which orders they were sent, and what they
+//! reported. All state here is soft and ends with the term.
+//!
+//! - `registration.rs`: fencing and registration of a new session
+//! - `duplicates.rs`: two processes with the same work directory
+//! - `backoff.rs`: retry delays for rejected registrations
+//! - `pings.rs`: health checks
+//! - `reports.rs`: batches order confirmations for the log
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -36,28 +40,28 @@ use crate::state::agents::reconcile::Difference;
 use crate::state::command::rejection::RegistrationRefusal;
 use crate::state::command::{CommandKind, Response, SourceAddr, level};
 
-/// All sessions of the term.
+/// The agent sessions of the current term.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     pings: Pings,
-    /// Boxed: ids ascend, which leaves half the places of the tree empty.
+    /// Boxed because ascending ids leave the nodes of the B-tree half empty.
     by_id: BTreeMap<SessionId, Box<Session>>,
     live: BTreeMap<AgentId, SessionId>,
     /// Live sessions by the time of their last ping.
     pinged: BTreeSet<(Timestamp, SessionId)>,
-    /// Who holds a work directory, live or about to be.
+    /// The session that owns each work directory, live or still registering.
     holders: BTreeMap<CheckpointId, SessionId>,
     reports: Reports,
-    /// What readers see: who is live, and who was at some time of this term.
+    /// The live agents and those seen in this term, as published to readers.
     views: SessionViews,
-    /// Raised by every change of `views`.
+    /// Incremented on every change of `views`.
     revision: u64,
-    /// Agents that came or went since the last look, and when those who fell silent were heard
-    /// last.
+    /// Agents that connected or disconnected since the last check, with the time of last contact
+    /// for those that timed out.
     moved: BTreeMap<AgentId, Option<Timestamp>>,
-    /// Registrations that are proposed and not decided.
+    /// Sessions whose registration is in flight.
     admitting: BTreeSet<SessionId>,
-    /// Agents that were turned away and are to come one after the other.
+    /// Spreads the retries of agents that were rejected because of load.
     turned_away: TurnedAway,
     /// The masters' public addresses, as last sent to the agents.
     masters: Vec<String>,
@@ -65,24 +69,24 @@ pub(crate) struct Sessions {
     has_reported_later_term: bool,
 }
 
-/// What an agent said, as far as it is not about its orders.
+/// The part of an agent message that the core still has to handle.
 #[derive(Debug)]
 pub(crate) enum Heard {
-    /// It was, and this follows.
+    /// The message was handled and produced these actions.
     Done(Vec<Action>),
-    /// Of tasks.
+    /// Task status updates.
     Statuses(AgentId, Vec<StatusUpdate>),
-    /// Of executors that ended.
+    /// Executor exits.
     Exited(AgentId, Vec<ExecutorExit>),
-    /// It leaves.
+    /// The agent wants to unregister.
     Farewell(AgentId),
-    /// An executor's words for its scheduler.
+    /// A message from an executor to its scheduler.
     Words {
-        /// From where.
+        /// The executor's agent.
         agent_id: AgentId,
-        /// From whom.
+        /// The sending executor.
         executor: ExecutorName,
-        /// What.
+        /// The payload.
         data: Opaque,
     },
 }
@@ -93,7 +97,7 @@ struct Session {
     address: SourceAddr,
     peer: Option<Peer>,
     standing: Option<Live>,
-    /// What is asked of its agent as soon as it is live.
+    /// Instructions to send as soon as the session is live.
     owed: Vec<Instruction>,
     /// Whether an alarm was raised about a second process on its work directory.
     has_reported_duplicate: bool,
@@ -103,11 +107,11 @@ struct Session {
 #[derive(Debug)]
 struct Live {
     agent_id: AgentId,
-    /// The last order that was sent.
+    /// Sequence number of the last order sent.
     sent_upto: Seq,
     pinged_at: Timestamp,
     missed: u32,
-    /// The last ping before which nothing was missing.
+    /// Time of the last ping that was sent while no earlier ping was unanswered.
     heard_at: Timestamp,
     /// Pings sent. The agent answers each with one pong, in order.
     pings: u64,
@@ -135,15 +139,15 @@ impl Sessions {
         }
     }
 
-    /// Whether the agent has come back under this leader.
+    /// Returns whether the agent has registered with this leader.
     pub(crate) fn has_returned(&self, agent_id: &AgentId) -> bool {
         self.views.returned.contains_key(agent_id)
     }
     pub(super) fn is_live(&self, agent_id: &AgentId) -> bool {
         self.live.contains_key(agent_id)
     }
-    /// Agents that came or went since the last look, and when those who fell silent were heard
-    /// last.
+    /// Takes the agents that connected or disconnected since the last call, with the time of last
+    /// contact for those that timed out.
     pub(super) fn take_moved(&mut self) -> BTreeMap<AgentId, Option<Timestamp>> {
         std::mem::take(&mut self.moved)
     }
@@ -169,7 +173,7 @@ impl Sessions {
         self.by_id.contains_key(&id)
     }
 
-    /// Forgets a session. Its reports stay: they are about the agent, not about the stream.
+    /// Removes a session. Its pending reports are kept, because they belong to the agent.
     pub(crate) fn closed(&mut self, id: SessionId) {
         let Some(session) = self.by_id.remove(&id) else { return };
         self.admitting.remove(&id);
@@ -189,7 +193,7 @@ impl Sessions {
         }
     }
 
-    /// Ends every session.
+    /// Closes all sessions.
     pub(super) fn close_all(&mut self) -> Vec<Action> {
         let ids: Vec<SessionId> = self.by_id.keys().copied().collect();
         self.by_id.clear();
@@ -206,18 +210,18 @@ impl Sessions {
         ids.into_iter().map(Action::Close).collect()
     }
 
-    /// A new term: nobody has come back to it yet.
+    /// Clears the set of agents seen in this term.
     pub(super) fn forget_returned(&mut self) {
         self.views.returned = Trie::default();
         self.revision += 1;
     }
 
-    /// Moves with every change of [`Sessions::views`].
+    /// Returns a counter that increases whenever [`Sessions::views`] changes.
     pub(super) const fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Live sessions by agent, and who came back.
+    /// Returns the live sessions and the agents seen in this term.
     pub(super) fn views(&self) -> SessionViews {
         self.views.clone()
     }
@@ -233,12 +237,12 @@ impl Sessions {
     }
 }
 
-/// While live.
+/// Live sessions.
 impl Sessions {
     pub(super) fn spoke(&mut self, state: &State, id: SessionId, message: AgentMessage) -> Heard {
         let Some(live) = self.by_id.get_mut(&id).and_then(|session| session.standing.as_mut())
         else {
-            // Nothing but a registration may open a session.
+            // The first message of a session must be a registration.
             let is_open = self.is_open(id);
             return Heard::Done(if is_open { vec![self.close(id)] } else { Vec::new() });
         };
@@ -273,7 +277,8 @@ impl Sessions {
                     let orders = in_messages(agent.outstanding(from).collect());
                     orders.map(|message| Action::Send(id, Box::new(message))).collect()
                 }
-                // What it misses was confirmed: its disk changed under it. It registers again.
+                // The agent lacks orders that it confirmed, so its disk changed. It must
+                // re-register.
                 Some(_) | None => vec![self.close(id)],
             },
             AgentMessage::Total { applied_seq, resources } => {
@@ -308,7 +313,7 @@ impl Sessions {
         }
     }
 
-    /// Orders of one applied entry, by agent, ascending.
+    /// Sends the orders of one applied entry. Each agent's orders must be in ascending order.
     pub(crate) fn orders(
         &mut self,
         state: &State,
@@ -325,7 +330,8 @@ impl Sessions {
             if first.seq > live.sent_upto.next()
                 && let Some(agent) = state.agent(&agent_id)
             {
-                // Effects are only a hint; the state knows what is outstanding.
+                // There is a gap. Effects are only a hint, so read the outstanding orders from the
+                // state.
                 orders = agent.outstanding(live.sent_upto.next()).collect();
             }
             live.sent_upto = orders.last().map_or(live.sent_upto, |order| order.seq);
@@ -339,13 +345,14 @@ impl Sessions {
         Some(Action::Send(*id, Box::new(MasterMessage::Acknowledge { upto })))
     }
 
-    /// Asks something of an agent beside its orders, if it is there.
+    /// Sends an instruction to an agent if it is live.
     pub(super) fn instruct(&self, agent_id: &AgentId, asked: Instruction) -> Option<Action> {
         let id = self.live.get(agent_id)?;
         Some(Action::Send(*id, Box::new(MasterMessage::Instruct(asked))))
     }
 
-    /// The same of an agent whose registration is applied and whose session is not live yet.
+    /// Sends an instruction, or defers it if the agent's registration is applied but its session is
+    /// not live yet.
     pub(super) fn instruct_or_owe(
         &mut self,
         state: &State,
@@ -363,20 +370,20 @@ impl Sessions {
         self.instruct(agent_id, asked)
     }
 
-    /// The agent goes on under another name: it registers again to hear it.
+    /// Closes an agent's session so that it re-registers and learns its current id and state.
     pub(super) fn superseded(&mut self, agent_id: &AgentId) -> Option<Action> {
         let id = self.live.get(agent_id).copied()?;
         Some(self.close(id))
     }
 
-    /// The agent was given up: it ends its tasks and itself.
+    /// Rejects an agent that was marked gone, which makes it kill its tasks and exit.
     pub(super) fn given_up(&mut self, agent_id: &AgentId) -> Vec<Action> {
         let Some(id) = self.live.get(agent_id).copied() else { return Vec::new() };
         let refusal = RegistrationRefusal::Gone { agent_id: agent_id.clone() };
         self.refuse(id, refusal.to_string(), Turn::from(&refusal))
     }
 
-    /// An agent's farewell was decided by the log.
+    /// Completes an unregistration and closes the session.
     pub(super) fn farewell(&mut self, id: SessionId, response: &Response) -> Vec<Action> {
         if !self.is_open(id) {
             return Vec::new();
@@ -387,7 +394,8 @@ impl Sessions {
         told.into_iter().chain([closed]).collect()
     }
 
-    /// The agent's machine is down: its stream ends, and it may not come back.
+    /// Closes the session of an agent whose machine is down. It cannot re-register until the
+    /// machine is up.
     pub(super) fn shut_down(&mut self, agent_id: &AgentId) -> Option<Action> {
         let id = self.live.get(agent_id).copied()?;
         Some(self.close(id))

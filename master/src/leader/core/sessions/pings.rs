@@ -1,5 +1,5 @@
-//! Pings: each session has its own time, so that many agents cost no look at all of them. Next:
-//! `../liveness.rs`.
+//! Pings agents. Each session has its own schedule, so a tick visits only the sessions that are
+//! due.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use resources::types::time::Timestamp;
 use super::{Live, Sessions};
 use crate::leader::types::event::{Action, SessionId};
 
-/// How often agents are pinged.
+/// Agent ping settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pings {
-    /// Interval.
+    /// Time between pings.
     pub interval: Duration,
-    /// Unanswered ones until the session is closed.
+    /// Number of unanswered pings after which the session is closed.
     pub missed_max: u32,
 }
 
@@ -27,7 +27,7 @@ impl Live {
 }
 
 impl Sessions {
-    /// Pings those whose turn it is, and ends the sessions of those who missed too many.
+    /// Pings the sessions that are due and closes those that missed too many pings.
     pub(crate) fn ping(&mut self, now: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
         while let Some((pinged_at, id)) = self.pinged.first().copied() {
@@ -65,10 +65,11 @@ impl Sessions {
         live.map(|(id, live)| live.ping(id, MasterMessage::Masters(self.masters.clone()))).collect()
     }
 
-    /// How many sessions end at their next turn, unless they answer at last. Looks at all.
+    /// Counts the sessions that will close at their next ping unless they answer. Scans all
+    /// sessions.
     pub(crate) fn count_failing(&self, now: Timestamp) -> usize {
         let live = self.by_id.values().filter_map(|session| session.standing.as_ref());
-        // A ping of this very moment has had no time for its answer.
+        // A ping that was sent just now cannot have been answered yet.
         live.filter(|live| live.missed >= self.pings.missed_max && live.heard_at < now).count()
     }
 }
@@ -137,7 +138,7 @@ mod tests {
         let silent = AgentId::parse("S1").unwrap();
         assert_eq!(sessions.take_moved(), BTreeMap::from([(silent.clone(), Some(at(15)))]));
         assert!(!sessions.views().live.contains_key(&silent));
-        assert_eq!(pinged(&sessions.ping(at(40))), [2], "who answered is pinged on");
+        assert_eq!(pinged(&sessions.ping(at(40))), [2], "session 2 stays open");
         sessions.closed(SessionId(2));
         assert!(sessions.ping(at(90)).is_empty());
     }

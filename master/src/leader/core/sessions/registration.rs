@@ -1,5 +1,5 @@
-//! How a session goes live: who holds a work directory, what the log says of the agent, and
-//! what it is sent first. Next: `../messages.rs`.
+//! Registers an agent session: checks the fence, resolves duplicates, compares the agent with the
+//! state, and sends the initial messages.
 
 use std::ops::ControlFlow;
 
@@ -35,13 +35,15 @@ impl Sessions {
                 && fence.term > term
         };
         if let Some(fence) = registration.fence.as_ref().filter(is_later) {
-            let reason = format!("this master leads term {term}, the agent obeyed a later one");
+            let reason =
+                format!("this master leads term {term}, but the agent has seen a later term");
             let mut actions = self.refuse(id, reason, Turn::LATER);
             actions.extend(self.report_later_term(term, fence.term));
             return actions;
         }
         if state.is_restored() {
-            // The log ends before what the agent may have done: first it has to say so.
+            // The agent may be ahead of the restored log, so the new incarnation must be applied
+            // first.
             let reason = "the cluster was restored and begins a new incarnation".to_owned();
             return self.refuse(id, reason, Turn::LATER);
         }
@@ -52,6 +54,7 @@ impl Sessions {
         };
         actions.extend(self.take_over(id, peer));
         actions.extend(match compare(state, &registration) {
+            // An unchanged agent needs no log entry, which keeps failover cheap.
             Comparison::Unchanged { agent_id, standing } => {
                 self.go_live(state, id, (agent_id, standing), now)
             }
@@ -59,7 +62,7 @@ impl Sessions {
                 self.report(agent_id.clone(), upto, exceptions);
                 self.go_live(state, id, (agent_id, Standing::InStep), now)
             }
-            // A refusal too is decided by the log: this master may have been deposed.
+            // Rejections also go through the log: this master may have been deposed.
             found @ (Comparison::Admit | Comparison::Change(_) | Comparison::Refuse(_)) => {
                 let Some(registration) = for_every_master(state, registration, &found) else {
                     let reason = "its large total differs from the log, which can be recorded \
@@ -71,7 +74,7 @@ impl Sessions {
                 let Some(session) = session else { return actions };
                 if self.admitting.len() >= ADMISSIONS_IN_FLIGHT_MAX {
                     let turn = self.turned_away.next(now);
-                    let reason = "too many agents register at once".to_owned();
+                    let reason = "too many agents are registering at once".to_owned();
                     actions.extend(self.refuse(id, reason, turn));
                     return actions;
                 }
@@ -99,7 +102,8 @@ impl Sessions {
         Some(Action::Propose(Origin::Nobody, Proposal::RaiseAlarm { agent_id: None, text }))
     }
 
-    /// Opening a new session discards everything unread on the old.
+    /// Makes this session the owner of its work directory. Closes the old session and drops its
+    /// unread messages.
     fn take_over(&mut self, id: SessionId, peer: Peer) -> Vec<Action> {
         let old = self.holders.insert(peer.checkpoint_id.clone(), id);
         let closed = old.map(|old| {
@@ -112,7 +116,7 @@ impl Sessions {
         closed.into_iter().collect()
     }
 
-    /// A registration was decided by the log.
+    /// Completes a registration that was applied or rejected.
     pub(crate) fn registered(
         &mut self,
         state: &State,
@@ -147,7 +151,7 @@ impl Sessions {
         }
     }
 
-    /// The log could not decide: the agent comes again.
+    /// Closes the session of a registration that was not decided. The agent retries.
     pub(crate) fn unregistered(&mut self, id: SessionId) -> Vec<Action> {
         self.admitting.remove(&id);
         if self.is_open(id) { vec![self.close(id)] } else { Vec::new() }
@@ -204,14 +208,14 @@ impl Sessions {
     }
 }
 
-/// What an agent has to hear of an operator's choice before anything else.
+/// Returns the operator's reconciliation decision, which the agent must receive before any order.
 fn adoption(agent: &Agent) -> Option<MasterMessage> {
     let (applied_seq, digest) = agent.adoption()?;
     Some(MasterMessage::Adopt { applied_seq, digest })
 }
 
 impl Sessions {
-    /// An agent's disk compares otherwise than when it registered: it hears what follows.
+    /// Brings a live agent up to date after its sync status changed.
     pub(crate) fn resync(&mut self, state: &State, agent_id: &AgentId) -> Vec<Action> {
         let Some(id) = self.live.get(agent_id).copied() else { return Vec::new() };
         let live = self.by_id.get_mut(&id).and_then(|session| session.standing.as_mut());

@@ -1,4 +1,4 @@
-//! What agents reported of their orders, on its way into the log. Next: `registering.rs`.
+//! Batches agents' order confirmations and proposes them to the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,24 +9,24 @@ use crate::leader::types::event::{Action, Origin, Proposal};
 use crate::state::State;
 use crate::state::command::Response;
 
-/// Reports that may be proposed and not decided. What comes meanwhile from an agent that waits
-/// for its turn goes with it, in one command.
+/// Maximum number of reports in flight. Reports from an agent that has to wait are merged into one
+/// command.
 const PROPOSED_MAX: usize = 4_096;
 
-/// What agents reported and the state does not hold yet.
+/// Reports that are not yet applied.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     by_agent: BTreeMap<AgentId, Report>,
-    /// To be proposed with the next batch.
+    /// Agents to propose in the next batch.
     waiting: BTreeSet<AgentId>,
-    /// Not decided: to be proposed again after the next tick.
+    /// Agents whose proposal was lost. They are retried after the next tick.
     lost: BTreeSet<AgentId>,
-    /// How many proposals are not decided.
+    /// Number of proposals in flight.
     proposed: usize,
 }
 
-/// What an agent reported and the state does not hold yet. Kept until it does: a proposal may
-/// get lost, and a silent agent reports nothing twice.
+/// An agent's merged report. It is kept until it is applied, because a proposal may be lost and an
+/// idle agent does not report again.
 #[derive(Debug, Default)]
 struct Report {
     upto: Seq,
@@ -34,7 +34,7 @@ struct Report {
 }
 
 impl Sessions {
-    /// Whether something that an agent reported is not in the log yet.
+    /// Returns whether the agent has a report that is not yet applied.
     pub(crate) fn is_reporting(&self, agent_id: &AgentId) -> bool {
         self.reports.by_agent.contains_key(agent_id)
     }
@@ -52,8 +52,7 @@ impl Sessions {
         self.reports.waiting.insert(agent_id);
     }
 
-    /// One command for each agent that reported since the last batch, as many as may be under
-    /// way.
+    /// Proposes one command per waiting agent, up to the in-flight limit.
     pub(crate) fn flush_reports(&mut self) -> Vec<Action> {
         let reports = &mut self.reports;
         let mut proposals = Vec::new();
@@ -70,8 +69,7 @@ impl Sessions {
         proposals
     }
 
-    /// A report was decided by the log. What came in since stays; what the state holds, or can
-    /// never take, goes.
+    /// Drops the part of a report that was applied or rejected, and keeps what arrived since.
     pub(crate) fn report_decided(
         &mut self,
         state: &State,
@@ -94,7 +92,7 @@ impl Sessions {
         }
     }
 
-    /// A report's proposal was lost. Nobody else knows of it.
+    /// Keeps the report of a lost proposal for a retry.
     pub(crate) fn report_undecided(&mut self, agent_id: &AgentId) {
         let reports = &mut self.reports;
         reports.proposed = reports.proposed.saturating_sub(1);
@@ -103,7 +101,7 @@ impl Sessions {
         }
     }
 
-    /// Time has passed: lost reports are proposed again.
+    /// Requeues lost reports. Runs on each tick.
     pub(crate) fn retry_reports(&mut self) {
         self.reports.waiting.append(&mut self.reports.lost);
     }
