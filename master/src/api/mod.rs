@@ -1,15 +1,22 @@
-//! The HTTP edge: each request goes to its endpoint in a fixed order of checks (route, identity,
-//! leadership, method, form). No decision about resources is made here. Reading order:
-//! `route.rs`, `negotiate.rs`, `incoming.rs`, `error.rs`, `redirect.rs`, this file,
-//! `options.rs`, `permit.rs`, `execute.rs`, `room.rs`, `dry_run.rs`, `bulk.rs`, `offers.rs`,
-//! `usage.rs`, `picture.rs` (what a read shows), `operator.rs` with `answers.rs`, `events/mod.rs`
-//! (SUBSCRIBE) with `records.rs`, `explain.rs`, `legacy.rs`, `teardown.rs`, `administer.rs`,
-//! `safeguard.rs`, `leases.rs`, `purges.rs`, `rules.rs`, `quota.rs`, `weights.rs`,
-//! `maintenance.rs`, `transaction.rs`, `scheduler/mod.rs`, `process.rs` (this process),
-//! `document.rs` (large answers), `ahead.rs`, `lists.rs`, `dump.rs`, `read.rs` with `shapes.rs`,
-//! `roles.rs` and `about.rs`, `extension.rs`, `selection.rs`, `glance.rs`, `inventory.rs`,
-//! `acls.rs`, `refusals.rs`, `audit.rs`, `servers.rs` (the masters), `snapshot.rs`, `staleness.rs`,
-//! `mutating.rs`, `service.rs` (which thread answers), `bypass.rs`, `server.rs` (sockets).
+//! The master's public API. This file dispatches HTTP requests, checking route, authentication,
+//! leadership, method and body in that order. The API layer validates and authorizes; only the
+//! leader and the replicated state decide about resources.
+//!
+//! Endpoints:
+//!
+//! - `operator/`: the Mesos v1 operator API
+//! - `scheduler/`: the Mesos v1 scheduler API
+//! - `unversioned/`: `/state`, `/slaves`, `/reserve` and the other unversioned endpoints
+//! - `extension/`: endpoints that Mesos does not have
+//! - `grpc/`: agent sessions and the operator stream
+//! - `zk/`: leader detection over the ZooKeeper protocol
+//!
+//! Shared by the endpoints:
+//!
+//! - `server/`: the listener, connections and the choice of runtime
+//! - `request/`: routing, options, redirects and errors
+//! - `write/`: admission, execution and auditing of mutating calls
+//! - `render/`: response bodies
 
 mod extension;
 pub mod grpc;
@@ -72,7 +79,7 @@ pub(crate) use server::service::Service;
 pub(crate) use server::{Server, Threads, bind, serve_stream};
 pub(crate) use write::audit_buffer::Refusals;
 
-/// What every request can reach.
+/// The state shared by all request handlers.
 pub(crate) struct App {
     handle: Handle,
     config: Arc<Config>,
@@ -84,7 +91,7 @@ pub(crate) struct App {
 }
 
 impl App {
-    /// Where refused requests are recorded.
+    /// Returns the buffer that records denied requests.
     pub(crate) fn refusals(&self) -> Arc<Refusals> {
         Arc::clone(&self.refusals)
     }
@@ -101,7 +108,7 @@ impl App {
         }
     }
 
-    /// Who asks, where that is asked for.
+    /// Authenticates the caller. Returns `None` if the realm requires no credentials.
     async fn authenticate(
         &self,
         incoming: &Incoming,
@@ -112,34 +119,34 @@ impl App {
         known.map_err(|_| Failure::Unauthenticated(realm))
     }
 
-    /// What the asker may see.
+    /// Returns the caller's read permissions.
     fn viewer<'a>(&'a self, incoming: &'a Incoming) -> Viewer<'a> {
         Viewer::new(&self.config.authorizer, incoming.principal.as_ref())
     }
 
-    /// What a reader is shown, to be kept for as long as that takes.
+    /// Bundles the inputs of a read so that a streamed response can own them.
     fn source(&self, incoming: &Incoming, view: View, offers: Offers) -> Source {
         let principal = incoming.principal.clone();
         Source { view, offers, authorizer: self.config.authorizer.clone(), principal }
     }
 
-    /// Whether a feature level is in force: during an upgrade it is not yet.
+    /// Fails with 503 until the feature level is active, as during a rolling upgrade.
     fn check_level(&self, level: u32) -> Result<(), Failure> {
         if self.handle.level() >= level {
             return Ok(());
         }
         Err(Failure::Overloaded {
-            what: "the masters have not all said yet that they know this feature",
+            what: "not all masters support this feature yet; finish the upgrade",
             retry_after: Duration::from_secs(1),
         })
     }
 
-    /// The state to answer a read from.
+    /// Returns the state that a read is served from.
     async fn view(&self, incoming: &Incoming, consistency: Consistency) -> Result<View, Failure> {
         self.until_read(incoming, || self.handle.view(consistency)).await
     }
 
-    /// What a read gives. One that meets a handover is made again if this master leads after it.
+    /// Runs a read, and retries it if this master is the leader again after a leadership transfer.
     async fn until_read<T, F: Future<Output = Result<T, ReadFailure>>>(
         &self,
         incoming: &Incoming,
@@ -155,25 +162,26 @@ impl App {
                 Err(ReadFailure::Quarantined) => return Err(Failure::Quarantined),
                 Err(ReadFailure::NotLeader | ReadFailure::NoLeader) => {}
             }
-            // A later term of this master has a barrier of its own.
+            // Retrying is safe: the new term has its own read barrier.
             let Standing::Here(_) = self.settled(asked).await else {
                 return Err(self.not_here(incoming));
             };
         }
     }
 
-    /// Where a read belongs that this master could not answer in `failed`, or just now.
+    /// Locates the leader for a read, ignoring this master's own term `failed`.
     async fn settled(&self, failed: Option<Term>) -> Standing {
         self.gate.settled(failed, self.handle.handover_deadline()).await
     }
 
-    /// Says where a request belongs that cannot be answered here.
+    /// Returns a redirect to the leader, or 503 if there is no other leader to redirect to.
     fn not_here(&self, incoming: &Incoming) -> Failure {
         match self.gate.standing() {
             Standing::Elsewhere(advertise) => {
                 Failure::Redirect { location: redirect::location(&advertise, &incoming.head.uri) }
             }
-            // Leading again already: the read that failed belonged to the term before.
+            // `Local` means that this master was re-elected; the failure belongs to the previous
+            // term.
             Standing::Here(_) | Standing::Nowhere => Failure::NoLeader,
         }
     }
@@ -187,11 +195,11 @@ async fn answer(app: &App, mut incoming: Incoming) -> Response {
     finish(app, form, outcome)
 }
 
-/// The answer as it goes out, counted.
+/// Converts the outcome into a response and counts it in the metrics.
 fn finish(app: &App, form: ErrorForm, outcome: Result<Response, Failure>) -> Response {
     let response = outcome.unwrap_or_else(|failure| {
         if let Failure::Internal(reason) = &failure {
-            tracing::error!(reason, "a request cannot be answered");
+            tracing::error!(reason, "request failed with an internal error");
         }
         tracing::debug!(status = failure.status().as_u16(), ?failure, "request refused");
         failure.into_response(form)
@@ -237,7 +245,7 @@ async fn anywhere(app: &App, route: &Route, incoming: &Incoming) -> Result<Respo
         Route::AuditCheck => audit::verify(app, incoming).await,
         Route::Logging => process::toggle(app, incoming),
         Route::Files(endpoint) => process::files(app, incoming, *endpoint).await,
-        _ => unreachable!("reach() sends these to the leader"),
+        _ => unreachable!("served_by() sends these routes to the leader"),
     }
 }
 
@@ -310,11 +318,11 @@ async fn of_leader(app: &App, route: &Route, incoming: &mut Incoming) -> Result<
         | Route::AuditCheck
         | Route::Logging
         | Route::Files(_)
-        | Route::Server => unreachable!("reach() answers these anywhere"),
+        | Route::Server => unreachable!("served_by() serves these routes on any master"),
     }
 }
 
-/// What shows the state, of the age that is asked for.
+/// Serves a read of the state at the requested consistency.
 async fn show(app: &App, route: &Route, incoming: &Incoming) -> Result<Response, Failure> {
     let consistency = consistency(incoming)?;
     admit_read(app, incoming, consistency).await?;
@@ -347,7 +355,7 @@ async fn show(app: &App, route: &Route, incoming: &Incoming) -> Result<Response,
     Ok(response)
 }
 
-/// What changes something, by other ways than the two APIs of Mesos.
+/// Dispatches mutating endpoints other than the v1 operator and scheduler APIs.
 async fn route_write(
     app: &App,
     route: &Route,
@@ -369,7 +377,7 @@ async fn route_write(
         Route::Weights => weights::write(app, incoming).await,
         Route::Acls => acls::write(app, incoming).await,
         Route::MaintenanceSchedule => maintenance::write_schedule(app, incoming).await,
-        _ => unreachable!("of_leader() hands over no other"),
+        _ => unreachable!("dispatch_leader() passes only mutating routes"),
     }
 }
 
@@ -396,11 +404,11 @@ fn of_state(
         Route::Acls => acls::show(app, view, incoming),
         Route::Permission => acls::may(app, incoming),
         Route::MaintenanceSchedule => read::message(incoming, &maintenance::schedule(picture)),
-        _ => unreachable!("of_leader() reads the state for no other"),
+        _ => unreachable!("dispatch_leader() passes only read routes"),
     }
 }
 
-/// How fresh an answer the client wants.
+/// Parses the `consistency` query parameter.
 fn consistency(incoming: &Incoming) -> Result<Consistency, Failure> {
     match incoming.query()?.get("consistency").map(String::as_str) {
         None | Some("linearizable") => Ok(Consistency::Linearizable),
@@ -411,8 +419,7 @@ fn consistency(incoming: &Incoming) -> Result<Consistency, Failure> {
     }
 }
 
-/// Lets a read through here, sends it to the leader, or says that there is none. Waits for no
-/// election.
+/// Admits a read, redirects it to the leader, or fails with 503. Does not wait for an election.
 async fn admit_read(app: &App, incoming: &Incoming, wanted: Consistency) -> Result<(), Failure> {
     if wanted == Consistency::Stale {
         return Ok(());

@@ -1,6 +1,5 @@
-//! Access control lists at run time (contract, extensions): `GET /api/v1/acls` shows those in
-//! force, `PUT` puts others in their place on every master, and `GET /api/v1/acls/may` says whether
-//! the caller may do something. Must not know how lists are matched. Next: `audit.rs`.
+//! Runtime access control lists. `GET /api/v1/acls` returns the active ACLs, `PUT` replaces them on
+//! every master, and `GET /api/v1/acls/may` checks one permission.
 
 use std::collections::BTreeMap;
 
@@ -22,18 +21,18 @@ use crate::state::Rule;
 use crate::state::cluster::acls::AclUpdate;
 use crate::state::command::limits::ACL_BYTES_MAX;
 
-/// The lists in force and where they come from.
+/// The active ACLs and their origin.
 #[derive(Serialize)]
 struct InForce {
-    /// `cluster`, `flags`, or `none`: then everybody may do everything.
+    /// `cluster`, `flags`, or `none` (everything is allowed).
     source: &'static str,
     acls: Option<Value>,
 }
 
-/// GET /api/v1/acls: for whoever may see the flags, where they stood at the start.
+/// Handles `GET /api/v1/acls`. Requires the permission to view flags, since ACLs start as a flag.
 pub(crate) fn show(app: &App, view: &View, incoming: &Incoming) -> Result<Response, Failure> {
     if !app.viewer(incoming).sees_flags() {
-        return Err(Failure::Forbidden("the lists are not for everybody to see".to_owned()));
+        return Err(Failure::Forbidden("not authorized to view the ACLs".to_owned()));
     }
     let own = app.config.authorizer.own_text();
     let in_force = match (view.state.acls(), own) {
@@ -44,7 +43,7 @@ pub(crate) fn show(app: &App, view: &View, incoming: &Incoming) -> Result<Respon
     read::json(incoming, &in_force)
 }
 
-/// PUT /api/v1/acls: the lists as JSON; `null` for those of each master's flags.
+/// Handles `PUT /api/v1/acls`. A body of `null` reverts to the ACLs in each master's flags.
 pub(crate) async fn write(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
     let body = incoming.bytes().await?;
     // Checked before parsing, which takes many times the size of the text in memory.
@@ -60,7 +59,7 @@ pub(crate) async fn write(app: &App, incoming: &mut Incoming) -> Result<Response
     let acls = match text.trim() {
         "null" => None,
         lists => Some(Acls::parse(lists).map_err(|error| {
-            Failure::bad_request(format!("These are no access control lists: {error}"))
+            Failure::bad_request(format!("Invalid access control lists: {error}"))
         })?),
     };
     let principal = incoming.principal.as_ref();
@@ -72,19 +71,19 @@ pub(crate) async fn write(app: &App, incoming: &mut Incoming) -> Result<Response
     let keeps = acls.as_ref().is_none_or(|acls| acls.may_replace(principal));
     if permitted.is_ok() && !keeps && !is_forced {
         return Err(Failure::bad_request(
-            "With these lists you may not replace them again: give yourself 'manage_acls', or set \
+            "You could not change these ACLs again: grant yourself 'manage_acls', or set \
              them with ?force=true",
         ));
     }
     let update = AclUpdate { text: acls.is_some().then(|| Text::new(text)) };
     let response = rules::set(app, incoming, Rule::Acls(update), permitted).await?;
-    // The next call here is judged by them; other masters follow as they apply it.
+    // Apply the new ACLs here before responding. Other masters do so when they apply the entry.
     acl_sync::adopt(&app.config.authorizer, app.handle.acls().borrow().as_ref());
     Ok(response)
 }
 
-/// GET /api/v1/acls/may?action=KEY&object=NAME: one question to the lists, by the keys of Mesos'
-/// JSON. Whoever may see the lists may ask about another `principal`.
+/// Handles `GET /api/v1/acls/may?action=KEY&object=NAME`, where `KEY` is a key of Mesos' ACL JSON.
+/// A caller who may view the ACLs can check another `principal`.
 pub(crate) fn may(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
     let query = incoming.query()?;
     let key = query.get("action").map_or("", String::as_str);
@@ -95,7 +94,7 @@ pub(crate) fn may(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
     })?;
     let other = query.get("principal").map(|name| Principal::new(name.clone()));
     if other.is_some() && !app.viewer(incoming).sees_flags() {
-        return Err(Failure::Forbidden("the lists are not for everybody to see".to_owned()));
+        return Err(Failure::Forbidden("not authorized to view the ACLs".to_owned()));
     }
     let asker = other.as_ref().or(incoming.principal.as_ref());
     let authorizer = &app.config.authorizer;

@@ -1,6 +1,5 @@
-//! Reads that Mesos does not have: this master's place in the cluster, agents with their
-//! sequence numbers. Must not be needed by any Mesos client.
-//! Next: `operations.rs`, `transaction.rs`, `reconcile.rs`, `inventory.rs`.
+//! `/api/v1/server` and `/api/v1/agents`: this master's Raft status, and agents with their sequence
+//! numbers.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -34,7 +33,7 @@ struct Server {
     role: &'static str,
     term: u64,
     leader: Option<Leader>,
-    /// As this master knows them, also without a leader.
+    /// The members as this master knows them, available even without a leader.
     members: Vec<super::servers::Entry>,
     last_log: u64,
     committed: u64,
@@ -42,30 +41,30 @@ struct Server {
     digest: Digest,
     cluster_id: Option<String>,
     advertise: String,
-    /// How long the disk has owed an answer, when it is late.
+    /// How long the current disk write has been stalled, if it is.
     disk_stalled_seconds: Option<f64>,
-    /// Whether its disk is full: then it leads only if no other can.
+    /// Whether the disk is full. Such a master leads only if no other can.
     disk_full: bool,
-    /// 99th percentile of the log's recent writes, each with one sync.
+    /// The 99th percentile latency of recent log writes, each with one fsync.
     fsync_p99_seconds: Option<f64>,
-    /// The shortest election timeout in force: a slow disk may have raised it.
+    /// The current minimum election timeout. A slow disk may have raised it.
     election_timeout_seconds: f64,
     /// This master's clock, in Unix time.
     time: f64,
-    /// How this master's state was found to differ; while it is rebuilt.
+    /// The detected divergence, while this master's state is being rebuilt.
     quarantine: Option<Quarantine>,
-    /// The last entry at which the leader compared the states of all masters.
+    /// The last index at which the leader compared the digests of all masters.
     compared: Option<u64>,
-    /// How often this master's state was found to differ since its start.
+    /// The number of divergences detected since this process started.
     divergences: u64,
     version: &'static str,
-    /// The feature level in force, and the highest that this program knows: they differ until all
-    /// masters have said that they know it.
+    /// The active feature level. It stays below `level_known`, the highest that this build
+    /// supports, until all masters have reported support.
     level: u32,
     level_known: u32,
 }
 
-/// A state that is not that of the majority.
+/// A state digest that differs from the majority's.
 #[derive(Serialize)]
 struct Quarantine {
     index: u64,
@@ -79,18 +78,18 @@ struct Leader {
     advertise: String,
 }
 
-/// Hash of all batches and responses up to an index: equal on every master.
+/// The hash of all batches and responses up to an index. It is equal on every master.
 #[derive(Serialize)]
 struct Digest {
     index: u64,
     sha256: String,
 }
 
-/// What this master knows of itself; never redirected.
+/// Returns this master's own status. Never redirected.
 pub(crate) fn server(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
     let status = app.handle.status();
     let own = &app.config;
-    // Role and term from one look: consensus hears of a new term a moment before the role changes.
+    // Read role and term together: Raft's term changes slightly before the role does.
     let (role, term, leader) = match app.handle.leadership() {
         Leadership::Leading { term } => {
             let advertise = own.advertise.to_string();
@@ -146,9 +145,9 @@ struct AgentEntry<'a> {
     status: String,
     connected: bool,
     presence: &'static str,
-    /// While it is away: in how many seconds it is unreachable.
+    /// Seconds until a disconnected agent is marked unreachable.
     unreachable_in: Option<f64>,
-    /// Wall time since which it is unreachable, or unregistered, or gone.
+    /// The wall time at which the agent became unreachable or unregistered.
     absent_since: Option<f64>,
     activation: &'static str,
     drain: Option<DrainEntry>,
@@ -159,11 +158,11 @@ struct AgentEntry<'a> {
     pending: usize,
     unavailable: Vec<ResourceForm>,
     total: Vec<ResourceForm>,
-    /// How its disk differs from the log; none when it does not.
+    /// The differences between the agent's disk and the log, if any.
     discrepancy: Option<Discrepancy>,
 }
 
-/// How an agent is being drained, or was.
+/// The settings of a running or finished drain.
 #[derive(Serialize)]
 struct DrainEntry {
     since: f64,
@@ -180,11 +179,11 @@ struct GoneEntry<'a> {
     address: String,
     presence: &'static str,
     absent_since: f64,
-    /// Its last reservations and volumes, of agents that went lately.
+    /// The agent's last reservations and volumes. Kept only for recently removed agents.
     held: Vec<ResourceForm>,
 }
 
-/// What agents can be selected by.
+/// The fields that agents can be filtered by.
 const AGENT_FIELDS: &[&str] = &[
     "id",
     "hostname",
@@ -196,12 +195,12 @@ const AGENT_FIELDS: &[&str] = &[
     "checkpoint_id",
     GONE,
 ];
-/// What gone agents can be selected by.
+/// The fields that gone agents can be filtered by.
 const GONE_FIELDS: &[&str] = &["id", "hostname", "checkpoint_id", GONE];
-/// The parameter that asks for those.
+/// The query parameter that selects gone agents.
 const GONE: &str = "gone";
 
-/// Agents on record, whether they are there or not; with `?gone=true` those which were given up.
+/// Lists all known agents, connected or not, or with `?gone=true` those marked gone.
 pub(crate) fn agents(app: &App, view: &View, incoming: &Incoming) -> Result<Response, Failure> {
     let viewer = app.viewer(incoming);
     if incoming.query()?.get(GONE).is_some_and(|gone| gone == "true") {
@@ -263,7 +262,7 @@ fn entry<'a>(
     }
 }
 
-/// Whether an agent is there, in one word.
+/// Returns the API name of an agent's presence.
 pub(crate) const fn presence(agent: &Agent) -> &'static str {
     match agent.presence {
         Presence::Here => "HERE",
@@ -273,7 +272,7 @@ pub(crate) const fn presence(agent: &Agent) -> &'static str {
     }
 }
 
-/// Whether an agent is to be used, in one word.
+/// Returns the API name of an agent's activation state.
 pub(crate) const fn activation(agent: &Agent) -> &'static str {
     match agent.activation {
         Activation::Active => "ACTIVE",
@@ -283,7 +282,7 @@ pub(crate) const fn activation(agent: &Agent) -> &'static str {
     }
 }
 
-/// One agent: the read that clients make most, so it takes nothing but the agent.
+/// Returns one agent. This is the most frequent read, so it avoids a snapshot of the state.
 pub(crate) async fn agent(
     app: &App,
     incoming: &Incoming,
@@ -313,7 +312,7 @@ fn gone_entry<'a>(viewer: &Viewer<'_>, gone: &'a Gone) -> GoneEntry<'a> {
     }
 }
 
-/// An index as a number, 0 for none yet.
+/// Returns the index as a number, or 0 if there is none.
 fn number(index: Option<LogIndex>) -> u64 {
     index.map_or(0, |index| index.0)
 }

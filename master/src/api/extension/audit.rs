@@ -1,6 +1,5 @@
-//! The trail of requests as operators read it (contract, extensions): who asked for what, from
-//! where, what there was before and after, and how it ended. It is made of the log's own entries,
-//! which one digest binds. Must not decide what is on record. Next: `servers.rs`.
+//! Audit log endpoints: who requested what, from where, the values before and after, and the
+//! outcome. The audit log consists of Raft log entries, linked by the digest chain.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,18 +23,18 @@ use crate::state::command::{Command, CommandKind, EdgeOutcome, EdgeRequest};
 use crate::state::operations::name;
 use crate::state::reservations::ownership::Reclaimed;
 
-/// Entries of an answer when the client does not say.
+/// The default number of entries in a response.
 const LIMIT_DEFAULT: usize = 100;
-/// Entries of an answer at most.
+/// The maximum value of `limit`.
 const LIMIT_MAX: usize = 10_000;
 
-/// The call that has several operations.
+/// The call name of a transaction in the audit log.
 pub(crate) const TRANSACTION: &str = "TRANSACTION";
 
-/// One request.
+/// One audited request.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 struct Entry {
-    /// The entry of the log, and the place in it.
+    /// The log index. `slot` is the command's position in that entry.
     index: u64,
     slot: usize,
     /// Wall time in seconds.
@@ -47,21 +46,21 @@ struct Entry {
     agent_id: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     operation_ids: Vec<String>,
-    /// What operations took, and what they made of it.
+    /// The resources that the operations consumed; `after` has those they produced.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     before: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     after: Vec<String>,
     /// `accepted`, `refused`, `tried` or `begun`.
     outcome: &'static str,
-    /// What came of it in words, or what exactly was asked.
+    /// The result, or the details of the request.
     detail: String,
-    /// How many equal ones this stands for.
+    /// The number of identical requests merged into this entry.
     times: u32,
 }
 
-/// GET /api/v1/audit: the last requests, newest last; with `?after=INDEX` those which follow it,
-/// for whoever keeps them elsewhere.
+/// Handles `GET /api/v1/audit`: the latest requests, newest last. With `?after=INDEX` it returns
+/// those after that index, for incremental export.
 pub(crate) async fn list(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
     permitted(app, incoming)?;
     let query = incoming.query()?;
@@ -81,7 +80,7 @@ pub(crate) async fn list(app: &App, incoming: &Incoming) -> Result<Response, Fai
     read::json(incoming, &entries.map_err(|error| broken(&error))?)
 }
 
-/// The last requests.
+/// Returns the latest `limit` requests.
 async fn last(app: &App, limit: usize) -> io::Result<VecDeque<Entry>> {
     let mut entries = VecDeque::new();
     for age in 0.. {
@@ -96,8 +95,8 @@ async fn last(app: &App, limit: usize) -> io::Result<VecDeque<Entry>> {
     Ok(entries)
 }
 
-/// The first requests after an entry of the log. Those of one entry stay together, so that the
-/// next answer goes on behind the last of them.
+/// Returns the first requests after a log index. A log entry is never split, so the next page can
+/// start after the last index returned.
 async fn following(app: &App, after: LogIndex, limit: usize) -> io::Result<VecDeque<Entry>> {
     let mut entries: VecDeque<Entry> = VecDeque::new();
     let begins = app.handle.record_begins().await?;
@@ -117,8 +116,8 @@ async fn following(app: &App, after: LogIndex, limit: usize) -> io::Result<VecDe
     Ok(entries)
 }
 
-/// GET /api/v1/audit/verify: what this master has on record, checked link by link; up to an entry
-/// with `?upto=INDEX`, so that masters can be compared.
+/// Handles `GET /api/v1/audit/verify`: verifies this master's digest chain. `?upto=INDEX` stops at
+/// an index, so that masters can be compared.
 pub(crate) async fn verify(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
     permitted(app, incoming)?;
     let upto = match incoming.query()?.get("upto").map(|text| text.parse()) {
@@ -136,17 +135,17 @@ fn permitted(app: &App, incoming: &Incoming) -> Result<(), Failure> {
     let principal = incoming.principal.as_ref();
     match app.config.authorizer.may(principal, Action::AccessMesosLog, None) {
         true => Ok(()),
-        false => Err(Failure::Forbidden("the log is not for everybody to read".to_owned())),
+        false => Err(Failure::Forbidden("not authorized to read the audit log".to_owned())),
     }
 }
 
 fn broken(error: &io::Error) -> Failure {
-    Failure::Internal(format!("the trail of requests cannot be read: {error}"))
+    Failure::Internal(format!("cannot read the audit log: {error}"))
 }
 
 type Applied = Recorded<Command, Outcome>;
 
-/// The requests in an entry of the log.
+/// Returns the audited requests in one log entry.
 fn of(recorded: &Applied) -> Vec<Entry> {
     let outcomes = recorded.batch.commands.iter().zip(&recorded.responses).enumerate();
     let entries = outcomes.flat_map(|(slot, (command, response))| {
@@ -206,7 +205,8 @@ impl Entry {
         }
     }
 
-    /// One order of a lease or a purge, in the place of the command that gave it.
+    /// Describes one order issued by a lease expiry or purge, in place of the command that issued
+    /// it.
     fn of_order(self, order: &Reclaimed) -> Self {
         let purge = order.purge_id.map(|id| format!("purge {id}"));
         Self {
@@ -215,17 +215,17 @@ impl Entry {
             operation_ids: vec![order.operation_id.to_string()],
             before: texts(order.operation.consumed()),
             after: texts(order.operation.converted()),
-            detail: purge.unwrap_or_else(|| "its time to live is over".to_owned()),
+            detail: purge.unwrap_or_else(|| "the lease expired".to_owned()),
             ..self
         }
     }
 
-    /// Requests of which nothing is known but their number.
+    /// Describes requests that were only counted.
     fn of_omitted(self, count: u64) -> Self {
         Self {
             call: "OTHERS".to_owned(),
             outcome: "refused",
-            detail: "or tried: too many callers to name each".to_owned(),
+            detail: "includes dry runs; too many callers to list each".to_owned(),
             times: u32::try_from(count).unwrap_or(u32::MAX),
             ..self
         }
@@ -256,7 +256,7 @@ impl Entry {
     }
 }
 
-/// The name of a request, and its operations.
+/// Returns a command's call name and operations.
 fn asked(kind: &CommandKind) -> (String, Vec<(&OperationId, &Operation)>) {
     match kind {
         CommandKind::Operate { operation_id, operation, .. } => {
@@ -271,7 +271,7 @@ fn asked(kind: &CommandKind) -> (String, Vec<(&OperationId, &Operation)>) {
     }
 }
 
-/// The name of a command is its first word.
+/// Returns a command's call name: the first word of its `Display` form, in upper case.
 pub(crate) fn call_of(command: &impl ToString) -> String {
     let text = command.to_string();
     text.split(' ').next().unwrap_or_default().to_uppercase().replace('-', "_")

@@ -1,6 +1,5 @@
-//! What is reserved and which volumes there are, across all agents, under names that stay: for
-//! `GET /api/v1/reservations` and `GET /api/v1/volumes` (contract, extensions). Pure but for
-//! reading the query. Must not be needed by any Mesos client. Next: `server.rs`.
+//! `GET /api/v1/reservations` and `GET /api/v1/volumes`: the reservations and volumes of all
+//! agents, under stable ids.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +24,7 @@ use crate::state::agents::Agent;
 use crate::state::agents::presence::Presence;
 use crate::state::reservations::safeguards::Safeguard;
 
-/// What reservations can be selected by.
+/// The fields that reservations can be filtered by.
 const RESERVATION_FIELDS: &[&str] = &[
     "agent_id",
     "role",
@@ -38,7 +37,7 @@ const RESERVATION_FIELDS: &[&str] = &[
     "reservation_id",
     LABEL,
 ];
-/// What volumes can be selected by.
+/// The fields that volumes can be filtered by.
 const VOLUME_FIELDS: &[&str] = &[
     "agent_id",
     "role",
@@ -64,21 +63,21 @@ struct ReservationEntry {
     agent_id: String,
     hostname: String,
     agent_state: &'static str,
-    /// Of the top of the stack, which owns it.
+    /// The owning role, at the top of the reservation stack.
     role: String,
     #[serde(rename = "type")]
     kind: &'static str,
     principal: Option<String>,
-    /// The framework that alone made it.
+    /// The framework that made the whole reservation, if a single one did.
     framework_id: Option<FrameworkId>,
-    /// With a time to live: seconds until that is over.
+    /// Seconds until the lease expires, if there is one.
     expires_in: Option<f64>,
     labels: Vec<Label>,
-    /// Sums by name; a volume's disk counts, a shared one's once.
+    /// Totals by resource name. Includes the disk of volumes; a shared volume counts once.
     quantities: BTreeMap<String, f64>,
-    /// Whether the agent has it on its disk as it stands here.
+    /// Whether the agent has checkpointed the reservation as shown.
     confirmed: bool,
-    /// Names of the volumes in it.
+    /// The names of the volumes in the reservation.
     volumes: Vec<String>,
     resources: Vec<ResourceForm>,
 }
@@ -97,24 +96,24 @@ struct VolumeEntry {
     creator: Option<String>,
     /// The framework that created it.
     framework_id: Option<FrameworkId>,
-    /// Of its reservation.
+    /// The labels of the volume's reservation.
     labels: Vec<Label>,
     size: f64,
     shared: bool,
     container_path: Option<String>,
     disk_type: &'static str,
-    /// Whether the agent has it on its disk as it stands here.
+    /// Whether the agent has checkpointed the volume as shown.
     confirmed: bool,
-    /// Whether its directory is missing or not the one that was made.
+    /// Whether the volume's directory is missing or was replaced.
     unavailable: bool,
-    /// Whether nobody may destroy it.
+    /// Whether the volume is protected from DESTROY.
     protected: bool,
-    /// While it is in the trash: for how many seconds it can be restored.
+    /// Seconds left to restore the volume, while it is in the trash.
     restorable_for: Option<f64>,
     resource: ResourceForm,
 }
 
-/// All reservations that the reader may see, as far as they are asked for.
+/// Lists the reservations that match the query and that the caller may view.
 pub(crate) async fn reservations(
     app: &App,
     incoming: &Incoming,
@@ -127,11 +126,11 @@ pub(crate) async fn reservations(
     list(app, incoming, consistency, RESERVATION_FIELDS, entries).await
 }
 
-/// An entry of one of the two lists.
+/// A reservation or volume entry.
 trait Entry: Serialize {
     fn role(&self) -> &str;
     fn labels(&self) -> &[Label];
-    /// Its name among those of its agent.
+    /// Returns a name that is unique on the entry's agent.
     fn name(&self) -> &str;
 }
 
@@ -163,7 +162,7 @@ impl Entry for VolumeEntry {
     }
 }
 
-/// Which of them are asked for, and who asks.
+/// The query's filters and the caller's permissions.
 struct Wanted<'a> {
     selection: Selection,
     role: Option<String>,
@@ -171,7 +170,7 @@ struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    /// Those of one agent, in their order. Agents come in the order of their ids.
+    /// Filters and sorts the entries of one agent. Callers visit agents in id order.
     fn of<E: Entry>(&self, agent: &Agent, mut entries: Vec<E>) -> Vec<(Place, E)> {
         entries.retain(|entry| self.role.as_ref().is_none_or(|role| role == entry.role()));
         entries.retain(|entry| self.selection.allows(entry.labels()));
@@ -181,7 +180,7 @@ impl Wanted<'_> {
     }
 }
 
-/// Lists what there is on the agent that is asked for, or on all of them.
+/// Lists the entries of the requested agent, or of all agents.
 async fn list<E: Entry>(
     app: &App,
     incoming: &Incoming,
@@ -193,7 +192,7 @@ async fn list<E: Entry>(
     let (one, role) = (selection.take("agent_id"), selection.take("role"));
     let wanted = Wanted { selection, role, viewer: app.viewer(incoming) };
     let (applied, mut response) = match one.as_ref().map(AgentId::parse) {
-        // It is read most, and needs no image of the state.
+        // The single-agent read is the most frequent and needs no snapshot of the state.
         Some(Ok(id)) => {
             let read = app.until_read(incoming, || app.handle.agent(&id, consistency)).await?;
             let agent = read.agent.as_deref();
@@ -238,8 +237,8 @@ fn reservation(agent: &Agent, stack: &Stack, held: &Resources, now: Timestamp) -
     }
 }
 
-/// What is held by an agent that is unreachable or has left is kept for its return, and no call
-/// changes it until then.
+/// Returns the `agent_state` value. The resources of an unreachable or unregistered agent are kept,
+/// and cannot be changed, until it returns.
 const fn state_of(agent: &Agent) -> &'static str {
     match agent.presence {
         Presence::Here | Presence::Away(_) => "registered",
@@ -252,7 +251,7 @@ fn sums(held: &Resources) -> BTreeMap<String, f64> {
     held.quantities().into_iter().map(|(name, sum)| (name, sum.to_f64())).collect()
 }
 
-/// All volumes that the reader may see, as far as they are asked for.
+/// Lists the volumes that match the query and that the caller may view.
 pub(crate) async fn volumes(
     app: &App,
     incoming: &Incoming,

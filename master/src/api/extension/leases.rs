@@ -1,5 +1,5 @@
-//! Times to live at the edge: that a RESERVE names one that can be kept to, and RENEW_RESERVATIONS,
-//! for whoever may reserve for the role. Must not know when one runs out. Next: `purges.rs`.
+//! Lease validation for RESERVE, and the RENEW_RESERVATIONS call, which requires the permission to
+//! reserve for the role. The leader handles expiry.
 
 use axum::response::Response;
 use proto::convert;
@@ -15,7 +15,8 @@ use crate::api::request::error::Failure;
 use crate::api::request::options::Options;
 use crate::state::command::{CommandKind, level};
 
-/// Refuses a time to live that would be taken for an ordinary label, and last for ever.
+/// Rejects a TTL that is invalid or not yet supported by all masters. It would be stored as an
+/// ordinary label and never expire.
 pub(crate) fn check(app: &App, operation: &Operation) -> Result<(), Failure> {
     match lease::is_asked_by(operation) {
         Ok(false) => Ok(()),
@@ -24,7 +25,7 @@ pub(crate) fn check(app: &App, operation: &Operation) -> Result<(), Failure> {
     }
 }
 
-/// Answers the call; 200 once it is committed and applied.
+/// Handles RENEW_RESERVATIONS. Returns 200 once the renewal is committed and applied.
 pub(crate) async fn renew(
     app: &App,
     incoming: &Incoming,

@@ -1,4 +1,15 @@
-//! Extension.
+//! Endpoints and operator calls that Mesos does not have. No Mesos client needs them. See
+//! docs/http-api.md.
+//!
+//! - `agents.rs`: this master's status, and agents with their sequence numbers
+//! - `overview.rs`: a fixed-size cluster summary
+//! - `inventory.rs`: reservations and volumes
+//! - `operations.rs`, `transaction.rs`: operation status and atomic transactions
+//! - `explain/`: why a reservation, volume or offer is not possible
+//! - `safeguard.rs`, `leases.rs`, `purges.rs`: volume protection, lease renewal, bulk release
+//! - `reconcile.rs`: resolves differences between an agent's disk and the log
+//! - `acls.rs`, `audit.rs`: access control lists and the audit log
+//! - `servers.rs`, `snapshot.rs`: cluster membership and backups
 
 pub(super) mod acls;
 pub(super) mod agents;

@@ -1,5 +1,4 @@
-//! Operations by id and as a list (contract, extensions): orders to agents, and changes of the
-//! members. Must not be needed by any Mesos client. Next: `transaction.rs`.
+//! `/api/v1/operations`: lists and looks up agent orders and membership changes.
 
 use axum::response::Response;
 use resources::cluster::members::MemberChange;
@@ -23,7 +22,8 @@ use crate::state::operations::{OperationRecord, name};
 #[derive(Serialize)]
 pub(crate) struct OperationEntry<'a> {
     operation_id: OperationId,
-    /// Its agent, and its number there; none for a change of the members.
+    /// The agent; `seq` is the order's sequence number on it. Both are `None` for a membership
+    /// change.
     agent_id: Option<&'a str>,
     seq: Option<u64>,
     #[serde(rename = "type")]
@@ -34,7 +34,7 @@ pub(crate) struct OperationEntry<'a> {
     submitted_at: f64,
     settled_at: Option<f64>,
     transaction_id: Option<&'a str>,
-    /// The framework that asked, and its own name for it.
+    /// The requesting framework. `framework_operation_id` is the id that it chose.
     framework_id: Option<&'a str>,
     framework_operation_id: Option<&'a str>,
     resources: Vec<ResourceForm>,
@@ -87,7 +87,7 @@ impl<'a> From<&'a MemberOperation> for OperationEntry<'a> {
     }
 }
 
-/// An operation of either kind, before the work of showing it.
+/// An operation of either kind, before it is rendered.
 #[derive(Clone, Copy)]
 enum Listed<'a> {
     Order(&'a OperationRecord),
@@ -95,7 +95,8 @@ enum Listed<'a> {
 }
 
 impl<'a> Listed<'a> {
-    /// By entry of the log, then by number: texts of one length have the order of their numbers.
+    /// Returns the sort key: log index, then operation number. Zero padding makes the strings sort
+    /// numerically.
     fn place(self) -> Place {
         let (index, within, last) = match self {
             Self::Order(record) => (record.index, place(&record.operation_id), record.seq.0),
@@ -114,7 +115,7 @@ impl<'a> Listed<'a> {
     }
 }
 
-/// Changes of the members, for whoever may make them.
+/// Returns the membership changes if the caller may manage servers.
 fn changes<'a>(
     app: &App,
     view: &'a View,
@@ -124,12 +125,11 @@ fn changes<'a>(
     view.state.member_operations().filter(move |_| may)
 }
 
-/// What operations can be selected by.
+/// The fields that operations can be filtered by.
 const OPERATION_FIELDS: &[&str] =
     &["agent_id", "state", "type", "principal", "framework_id", "transaction_id", "operation_id"];
 
-/// Operations that are pending or ended lately, in the order of their acceptance, as far as they
-/// are asked for.
+/// Lists pending and recently finished operations that match the query, in order of acceptance.
 pub(crate) fn list(app: &App, view: &View, incoming: &Incoming) -> Result<Response, Failure> {
     let (mut selection, viewer) =
         (Selection::of(incoming, OPERATION_FIELDS)?, app.viewer(incoming));
@@ -149,14 +149,14 @@ pub(crate) fn list(app: &App, view: &View, incoming: &Incoming) -> Result<Respon
     selection.answer(incoming, listed.into_iter().map(|(place, one)| (place, one.entry())))
 }
 
-/// Where an operation stands in its entry of the log: the numbers of its id, `<term>-<n>` or
-/// `<term>-<n>.<m>`. Its text would put 1-10 before 1-9, and the orders of several agents are
-/// not numbered together.
+/// Returns the numbers in an id of the form `<term>-<n>` or `<term>-<n>.<m>`, which order
+/// operations within a log entry. String order would put 1-10 before 1-9, and sequence numbers are
+/// per agent.
 fn place(id: &OperationId) -> Vec<u64> {
     id.as_str().split(['-', '.']).map_while(|number| number.parse().ok()).collect()
 }
 
-/// One that the reader may not see looks like one that is not there.
+/// Returns one operation, or 404 if it does not exist or the caller may not view it.
 pub(crate) fn one(
     app: &App,
     view: &View,

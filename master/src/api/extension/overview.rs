@@ -1,7 +1,5 @@
-//! The cluster at a glance (contract, extensions): `GET /api/v1/overview` says who leads, how far
-//! each master is, how the agents are, what is reserved for whom, and what happened last. For those
-//! who look again and again over a slow line: the answer does not grow with the cluster.
-//! Next: `inventory.rs`.
+//! `GET /api/v1/overview`: the leader, replication progress, agent counts, reservations by role and
+//! recent events. The response size does not grow with the cluster, so it suits frequent polling.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,11 +20,11 @@ use crate::api::unversioned::read;
 use crate::state::Agent;
 use crate::state::agents::presence::Presence;
 
-/// Most roles that are named.
+/// The maximum number of roles listed.
 const ROLES_MAX: usize = 20;
-/// Most events that are told.
+/// The maximum number of events listed.
 const EVENTS_MAX: usize = 20;
-/// The resources that decide whose reservations are the largest, the first one first.
+/// The resources that rank roles by reservation size, most significant first.
 const WEIGHTY: [&str; 3] = ["disk", "mem", "cpus"];
 
 /// The body of `/api/v1/overview`.
@@ -36,40 +34,40 @@ struct Glance {
     applied: u64,
     members: Vec<servers::Entry>,
     agents: Agents,
-    /// Operations that ended under this leader since its process began: two looks give a rate.
+    /// Operations finished under this leader since its process started. Two samples give a rate.
     operations_ended: u64,
     /// Orders that their agents have not confirmed.
     orders_pending: usize,
-    /// Those with the largest reservations.
+    /// The roles with the largest reservations.
     roles: Vec<Reserved>,
-    /// How many roles have some.
+    /// The number of roles with reservations.
     roles_all: usize,
     /// Oldest first.
     events: Vec<Brief>,
 }
 
-/// Agents on record. Each counts once.
+/// Agent counts by state. Each agent counts once.
 #[derive(Default, Serialize)]
 struct Agents {
     active: usize,
-    /// There, and not to be used: also those that are drained.
+    /// Connected but deactivated, draining or drained.
     deactivated: usize,
     away: usize,
-    /// Not waited for any longer.
+    /// Unreachable or unregistered.
     unreachable: usize,
 }
 
-/// What is reserved for one role, on all agents.
+/// The total reserved for one role on all agents.
 #[derive(Serialize)]
 struct Reserved {
     role: String,
     reserved: BTreeMap<String, f64>,
 }
 
-/// Sums of what is reserved, by role and name.
+/// Reserved totals by role and resource name.
 type Sums<'a> = BTreeMap<&'a Role, BTreeMap<&'a str, Scalar>>;
 
-/// Answers it.
+/// Handles `GET /api/v1/overview`.
 pub(crate) fn read(
     app: &App,
     picture: &Picture<'_>,

@@ -1,5 +1,5 @@
-//! `/api/v1/purges` (docs, Keeping and giving back): begin a purge or see what it would take,
-//! follow it, stop it. Must not decide what it takes. Next: `rules.rs`.
+//! `/api/v1/purges`: starts, previews, lists and cancels purges. The state machine decides which
+//! resources a purge releases.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ use crate::leader::{Consistency, Granted};
 use crate::state::reservations::ownership::purges::{Purge, PurgeId, Scope};
 use crate::state::{Agent, CommandKind, Standing, State};
 
-/// The body that begins a purge: exactly one of these.
+/// The body of a purge request: exactly one scope.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Asked {
@@ -36,7 +36,7 @@ enum Asked {
     Labels(Vec<AskedLabel>),
 }
 
-/// A misspelt `value` must not pass for none: that would select more.
+/// A label selector. Unknown fields are rejected, since a misspelt `value` would widen the scope.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct AskedLabel {
@@ -44,7 +44,7 @@ struct AskedLabel {
     value: Option<String>,
 }
 
-/// A purge as it stands.
+/// The current status of a purge.
 #[derive(Serialize)]
 struct Entry<'a> {
     purge_id: PurgeId,
@@ -57,9 +57,9 @@ struct Entry<'a> {
     destroyed: u64,
     unreserved: u64,
     kept: u64,
-    /// Agents that it is not through with.
+    /// The agents on which the purge is unfinished.
     agents: Vec<&'a AgentId>,
-    /// What it has not ordered away yet.
+    /// The resources for which no order has been issued yet.
     objects: Vec<Object<'a>>,
 }
 
@@ -69,12 +69,12 @@ struct Object<'a> {
     agent_id: &'a AgentId,
     /// `destroy`, `unreserve` or `keep`.
     action: &'static str,
-    /// Why it is kept, or what it waits for.
+    /// The reason why the resource is kept or the action is delayed.
     reason: Option<String>,
     resource: ResourceForm,
 }
 
-/// POST /api/v1/purges: 202 with its number once it is committed and applied.
+/// Handles `POST /api/v1/purges`. Returns 202 with the purge id once it is committed and applied.
 pub(crate) async fn start(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
     let options = Options::of_cluster(incoming)?;
     let scope = scope(&incoming.bytes().await?)?;
@@ -85,7 +85,7 @@ pub(crate) async fn start(app: &App, incoming: &mut Incoming) -> Result<Response
     let within =
         || state.agents().flat_map(|agent| agent.within(&scope).map(move |it| (agent, it)));
     if !within().all(|(agent, resource)| may_take(app, incoming, (agent, &scope), resource)) {
-        let all = format!("everything of {scope}");
+        let all = format!("all resources of {scope}");
         return Err(Forbidden::of(incoming.principal.as_ref(), "purge", &all).into());
     }
     if options.earnest == Earnest::DryRun {
@@ -93,14 +93,14 @@ pub(crate) async fn start(app: &App, incoming: &mut Incoming) -> Result<Response
         return read::json(incoming, &json!({"dry_run": true, "objects": objects}));
     }
     let Granted::Purge(id) = agent_commands::cluster(app, incoming, options, kind).await? else {
-        unreachable!("a purge begins or is refused");
+        unreachable!("a purge command replies with a purge id");
     };
     let mut response = read::json(incoming, &json!({"purge_id": id}))?;
     *response.status_mut() = StatusCode::ACCEPTED;
     Ok(response)
 }
 
-/// POST /api/v1/purges/{id}/cancel: the purge as it stands afterwards.
+/// Handles `POST /api/v1/purges/{id}/cancel` and returns the resulting status.
 pub(crate) async fn cancel(app: &App, incoming: &Incoming, id: &str) -> Result<Response, Failure> {
     let options = Options::of_cluster(incoming)?;
     permitted(app, incoming)?;
@@ -109,7 +109,7 @@ pub(crate) async fn cancel(app: &App, incoming: &Incoming, id: &str) -> Result<R
     incoming.asks_for(&kind);
     if options.earnest == Earnest::Real {
         agent_commands::cluster(app, incoming, options, kind).await?;
-        // The leader has applied everything that it has answered.
+        // A stale read suffices: the leader applies every write before it responds.
         state = app.view(incoming, Consistency::Stale).await?.state;
     }
     show(app, &state, incoming, id)
@@ -154,18 +154,20 @@ fn scope(body: &[u8]) -> Result<Scope, Failure> {
     }
 }
 
-/// What a purge takes is settled only when it is committed, so that it needs these rights on
-/// anybody's things.
+/// Requires the permission to destroy and unreserve any principal's resources, because the affected
+/// set is known only at commit time.
 fn permitted(app: &App, incoming: &Incoming) -> Result<(), Forbidden> {
     let principal = incoming.principal.as_ref();
     let may = |action| app.config.authorizer.may(principal, action, None);
     match may(Action::DestroyVolume) && may(Action::UnreserveResources) {
         true => Ok(()),
-        false => Err(Forbidden::of(principal, "destroy and unreserve", "what anybody made")),
+        false => {
+            Err(Forbidden::of(principal, "destroy and unreserve", "resources of any principal"))
+        }
     }
 }
 
-/// Whether the caller sees a resource, and no rule on its owner says no.
+/// Returns whether the caller may view a resource and the ACLs on its owner allow releasing it.
 fn may_take(
     app: &App,
     incoming: &Incoming,
@@ -188,7 +190,7 @@ fn find<'a>(state: &'a State, id: &str) -> Result<&'a Purge, Failure> {
     purge.ok_or_else(|| Failure::NotFound("No purge found with specified ID".to_owned()))
 }
 
-/// These purges as they stand, by one pass over the agents.
+/// Builds the status of these purges in one pass over the agents.
 fn entries<'a>(
     state: &'a State,
     purges: impl IntoIterator<Item = &'a Purge>,

@@ -1,6 +1,6 @@
-//! An agent that holds otherwise than the log says (contract, extensions): what differs, each
-//! object under a name, with the next step; and `POST /api/v1/agents/{id}/reconcile`, by which an
-//! operator chooses for each of them. Must not know what a choice comes to. Next: `inventory.rs`.
+//! Reports how an agent's disk differs from the log, and handles `POST
+//! /api/v1/agents/{id}/reconcile`, with which an operator adopts, forgets or recreates each
+//! differing object.
 
 use std::collections::BTreeSet;
 
@@ -30,19 +30,20 @@ use crate::state::command::{CommandKind, Standing};
 const TOO_MANY_TO_RECREATE: &str = "too many objects differ to recreate them: put back the newer \
     disk of the side that was restored; --accept would forget them, and leave their files in place";
 
-/// What differs, as `/api/v1/agents` shows it.
+/// The differences between an agent and the log, as `/api/v1/agents` shows them.
 #[derive(Serialize)]
 pub(crate) struct Discrepancy {
     standing: String,
-    /// Where its disk stands; none until the agent told what it holds.
+    /// The last order applied on the agent's disk. `None` until the agent has reported its
+    /// resources.
     applied_seq: Option<u64>,
-    /// Names what the lists were made of: a call that gives it is refused once they changed.
+    /// Identifies the agent's report. A call that passes it is rejected if the report has changed.
     digest: Option<String>,
-    /// What the agent holds and the log does not know.
+    /// Resources that the agent has and the log does not.
     foreign: Vec<Object>,
-    /// What the log knows and the agent does not hold.
+    /// Resources that the log has and the agent does not.
     missing: Vec<Object>,
-    /// Whether more differs than is listed.
+    /// Whether the lists are truncated.
     is_cut: bool,
     next_step: String,
 }
@@ -54,7 +55,7 @@ struct Object {
     resource: ResourceForm,
 }
 
-/// What differs on an agent, as far as the reader may see it.
+/// Returns the differences on an agent that the caller may view.
 pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepancy> {
     let standing = agent.status.standing();
     if standing == Standing::InStep {
@@ -63,7 +64,7 @@ pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepa
     let difference = agent.status.difference();
     let is_cut = difference.as_ref().is_some_and(|found| agent.differs_beyond(found));
     let next_step = match &difference {
-        None => "wait until the agent is connected: it is asked what it holds".to_owned(),
+        None => "wait until the agent is connected and reports its resources".to_owned(),
         Some(found)
             if is_cut && found.missing.iter().any(|it| keeps(found, standing, it, true)) =>
         {
@@ -137,8 +138,7 @@ fn digest(held: Held) -> String {
     format!("{:032x}", held.digest)
 }
 
-/// The body of the call. Objects go by the names that the agent's entry shows, or volumes as
-/// `role/id`.
+/// The request body. Objects are named as in the agent's entry, or as `role/id` for volumes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Body {
@@ -150,7 +150,7 @@ struct Body {
     recreate: Vec<String>,
 }
 
-/// The body of the answer, also of a dry run.
+/// The response body, also for a dry run.
 #[derive(Serialize)]
 struct Answer {
     agent_id: String,
@@ -158,7 +158,7 @@ struct Answer {
     adopted: Vec<ResourceForm>,
     forgotten: Vec<ResourceForm>,
     recreated: Vec<ResourceForm>,
-    /// Whether more differed than was listed: the agent is asked again.
+    /// Whether the differences were truncated. The agent is then asked to report again.
     is_cut: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     failing: Vec<Failing>,
@@ -171,7 +171,7 @@ struct Failing {
     report: Report,
 }
 
-/// Answers the call.
+/// Handles `POST /api/v1/agents/{id}/reconcile`.
 pub(crate) async fn call(
     app: &App,
     incoming: &mut Incoming,
@@ -273,10 +273,10 @@ fn choices(
     for (kind, objects, names, choice) in lists {
         for name in names {
             let found = position(kind, objects, name).ok_or_else(|| {
-                Failure::bad_request(format!("'{name}' is none of the {kind} objects"))
+                Failure::bad_request(format!("'{name}' is not one of the {kind} objects"))
             })?;
             if !chosen.insert((kind, found)) {
-                return Err(Failure::bad_request(format!("'{name}' is chosen for twice")));
+                return Err(Failure::bad_request(format!("'{name}' is listed twice")));
             }
             choices.push(choice(objects[found].clone()));
         }
@@ -298,7 +298,7 @@ fn choices(
     Ok(choices)
 }
 
-/// Where an object stands in its list: `missing-2`, or the only volume of that role and id.
+/// Finds an object by name (`missing-2`), or by `role/id` if exactly one volume matches.
 fn position(kind: &str, objects: &[Resource], name: &str) -> Option<usize> {
     let number = name.strip_prefix(kind).and_then(|rest| rest.strip_prefix('-'));
     if let Some(number) = number.and_then(|number| number.parse::<usize>().ok()) {
@@ -313,8 +313,8 @@ fn position(kind: &str, objects: &[Resource], name: &str) -> Option<usize> {
     fitting.next().is_none().then_some(at)
 }
 
-/// Whoever reconciles must be allowed what it comes to: to reserve and create what is adopted or
-/// made again, to unreserve and destroy what is given up.
+/// Authorizes the equivalent operations: RESERVE and CREATE for adopted or recreated objects,
+/// UNRESERVE and DESTROY for forgotten ones.
 fn permitted(app: &App, incoming: &Incoming, choices: &[Choice]) -> Result<(), Failure> {
     for choice in choices {
         let operations = match choice {
@@ -390,10 +390,10 @@ mod tests {
             r#"{"accept":true,"recreate":["missing-2"]}"#,
             Ok(&["recreate gpus:1", "adopt cpus:1", "adopt mem:2", "forget disk:3"]),
         );
-        check(r#"{"adopt":["foreign-3"]}"#, Err("none of the foreign objects"));
-        check(r#"{"adopt":["missing-1"]}"#, Err("none of the foreign objects"));
-        check(r#"{"forget":["ads/v1"]}"#, Err("none of the missing objects"));
+        check(r#"{"adopt":["foreign-3"]}"#, Err("not one of the foreign objects"));
+        check(r#"{"adopt":["missing-1"]}"#, Err("not one of the foreign objects"));
+        check(r#"{"forget":["ads/v1"]}"#, Err("not one of the missing objects"));
         let twice = r#"{"forget":["missing-1"],"recreate":["missing-1"]}"#;
-        check(twice, Err("chosen for twice"));
+        check(twice, Err("listed twice"));
     }
 }

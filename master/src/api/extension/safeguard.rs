@@ -1,6 +1,5 @@
-//! SAFEGUARD_VOLUMES (contract, extensions): whoever may destroy a volume may protect it from that,
-//! throw it away for a while instead, and take both back. Must not know what follows from it.
-//! Next: `leases.rs`.
+//! SAFEGUARD_VOLUMES: protects, unprotects, trashes or restores volumes. It requires the permission
+//! to destroy them.
 
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use crate::api::write::{admission, force_destroy};
 use crate::state::command::CommandKind;
 use crate::state::reservations::safeguards::Care;
 
-/// Answers the call; 200 once it is committed and applied.
+/// Handles the call. Returns 200 once the change is committed and applied.
 pub(crate) async fn call(
     app: &App,
     incoming: &Incoming,

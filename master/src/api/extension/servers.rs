@@ -1,7 +1,6 @@
-//! The masters themselves (contract, extensions): `GET /api/v1/servers` lists the members, and
-//! `POST /api/v1/servers/{add,promote,remove,replace,transfer-leader}` changes them, one change
-//! at a time, each as an operation; the answer comes when it has ended, and lists the members after
-//! it. Every call may be repeated. Must not judge a change: that is `raft`'s. Next: `server.rs`.
+//! Cluster membership. `GET /api/v1/servers` lists the members, and `POST
+//! /api/v1/servers/{add,promote,remove,replace,transfer-leader}` runs one change at a time and
+//! returns the resulting members. Every call is idempotent; the `raft` crate validates the change.
 
 use std::time::Duration;
 
@@ -25,8 +24,8 @@ use crate::config::Address;
 use crate::leader::{Granted, Leadership};
 use crate::state::command::{CommandKind, level};
 
-/// How long a caller is kept waiting; the change goes on without it. A replacement may take 20
-/// seconds to catch up.
+/// How long a caller waits for a change, which continues after the timeout. A replacement may take
+/// 20 seconds to catch up.
 const WAIT_MAX: Duration = Duration::from_secs(25);
 
 /// One entry of `/api/v1/servers`.
@@ -36,14 +35,15 @@ pub(crate) struct Entry {
     role: &'static str,
     leader: bool,
     peer: String,
-    /// Its public address, once it was met.
+    /// The member's public address, once known.
     advertise: Option<String>,
-    /// Whether it answered within the longest election timeout; known to the leader alone.
+    /// Whether the member responded within the maximum election timeout. Only the leader knows.
     answering: Option<bool>,
-    /// The last entry known to be on its disk, and how many it lacks.
+    /// The last index known to be on the member's disk. `lag` is the number of entries it is
+    /// behind.
     matched: Option<u64>,
     lag: Option<u64>,
-    /// From the master that answers to this one, if it has called it lately.
+    /// The round-trip time from the responding master, if measured recently.
     round_trip_seconds: Option<f64>,
 }
 
@@ -66,7 +66,7 @@ impl Entry {
     }
 }
 
-/// The members as the leader sees them.
+/// Lists the members as this master sees them.
 pub(crate) fn list(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
     read::json(incoming, &entries(app))
 }
@@ -109,7 +109,7 @@ struct Successor {
     to: Option<u64>,
 }
 
-/// Carries one change out, or says what would come of it.
+/// Executes a membership change, or checks it in a dry run.
 pub(crate) async fn change(
     app: &App,
     incoming: &mut Incoming,
@@ -124,14 +124,15 @@ pub(crate) async fn change(
     let change = decode(call, &incoming.bytes().await?)?;
     incoming.asks_for(&CommandKind::ChangeMembers(change.clone()));
     if !app.config.authorizer.may(incoming.principal.as_ref(), Action::ManageServers, None) {
-        return Err(Failure::Forbidden("the members are not yours to change".to_owned()));
+        return Err(Failure::Forbidden("not authorized to change the members".to_owned()));
     }
     let outcome = match earnest {
         Earnest::DryRun => app.handle.try_members(&change).await,
         Earnest::Real if app.handle.level() >= level::MEMBERS => {
             return track(app, incoming, options, change).await;
         }
-        // The level waits for every member, also for a lost one that is to be removed.
+        // Change membership without a log record. Raising the feature level needs every member,
+        // including a lost one that this call may be removing.
         Earnest::Real => {
             audit_buffer::announce(app, incoming, &change.to_string()).await;
             app.handle.change_members(&change).await
@@ -149,7 +150,7 @@ pub(crate) async fn change(
     }
 }
 
-/// Puts a change on record, and answers when it has ended.
+/// Records a change in the log and responds when it has finished.
 async fn track(
     app: &App,
     incoming: &Incoming,
@@ -159,14 +160,15 @@ async fn track(
     let leaves = change.leaver() == Some(app.config.id);
     let kind = CommandKind::ChangeMembers(change);
     let Granted::Change(id) = agent_commands::cluster(app, incoming, options, kind).await? else {
-        unreachable!("a change of the members is granted as one")
+        unreachable!("a membership command replies with a change id")
     };
     let mut leadership = app.handle.leadership_changes();
     let follows = |now: &Leadership| matches!(now, Leadership::Following { .. });
     let has_handed_over = async { leadership.wait_for(follows).await.is_ok() };
     let outcome = tokio::select! {
         outcome = app.handle.member_outcome(id) => outcome,
-        // A master that leaves never hears of the end. The next one takes the call for a repeat.
+        // A removed leader never learns the outcome, so redirect. The next leader treats the call
+        // as a retry.
         true = has_handed_over, if leaves => return Err(app.not_here(incoming)),
         () = tokio::time::sleep(WAIT_MAX) => None,
     };
@@ -209,7 +211,7 @@ fn parse<T: DeserializeOwned>(body: &[u8], form: &str) -> Result<T, Failure> {
 
 fn member(id: u64) -> Result<MasterId, Failure> {
     match id {
-        0 => Err(Failure::bad_request("The number of a master is a whole number from 1")),
+        0 => Err(Failure::bad_request("Invalid master id 0: ids start from 1")),
         id => Ok(MasterId(id)),
     }
 }

@@ -1,6 +1,5 @@
-//! `GET /api/v1/snapshot` (contract, `snapshot save`): everything that is committed by now, as
-//! one file that verifies itself. Read from the disk part by part, so that a large state takes
-//! no memory. Must not know what is in it. Next: `server.rs`.
+//! `GET /api/v1/snapshot`: exports the committed state as one checksummed file. It is streamed from
+//! disk, so memory use does not depend on the size of the state.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -16,26 +15,27 @@ use crate::api::request::error::Failure;
 use crate::auth::Action;
 use crate::leader::Consistency;
 
-/// Parts that were read and not sent yet, each at most 1 MiB.
+/// The number of parts buffered ahead of the socket, each at most 1 MiB.
 const PARTS_AHEAD: usize = 4;
 
-/// Answers with the file.
+/// Streams the snapshot file.
 pub(crate) async fn save(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
     if !app.config.authorizer.may(incoming.principal.as_ref(), Action::ManageServers, None) {
-        return Err(Failure::Forbidden("the snapshot is not yours to take".to_owned()));
+        return Err(Failure::Forbidden("not authorized to export a snapshot".to_owned()));
     }
-    // What was acknowledged before the call is in it.
+    // The read barrier ensures that the snapshot includes every write acknowledged before this
+    // call.
     app.view(incoming, Consistency::Linearizable).await?;
     let export = app.handle.export().await.map_err(|_| Failure::NoLeader)?;
-    tracing::info!(index = export.index().0, "a snapshot is given out");
+    tracing::info!(index = export.index().0, "exporting a snapshot");
     let (parts, body) = mpsc::channel::<std::io::Result<Bytes>>(PARTS_AHEAD);
     tokio::task::spawn_blocking(move || {
         for part in export {
             if let Err(error) = &part {
-                tracing::warn!(%error, "a snapshot breaks off");
+                tracing::warn!(%error, "snapshot export failed");
             }
             if parts.blocking_send(part).is_err() {
-                // The client went away.
+                // The client disconnected.
                 return;
             }
         }

@@ -1,7 +1,9 @@
-//! `POST /api/v1/transaction`: several operations, all or none (contract, extensions). The body is
-//! `{"operations":[{"agent_id":"…","type":"RESERVE","reserve":{…}},…],"if_versions":{"…":12}}`;
-//! each operation is Mesos' `Offer.Operation` with its agent beside it. Also what became of one.
-//! Must not decide whether it may run. Next: `inventory.rs`.
+//! `POST /api/v1/transaction` applies several operations atomically, and `GET
+//! /api/v1/transactions/{id}` returns the status.
+//!
+//! The body is
+//! `{"operations":[{"agent_id":"…","type":"RESERVE","reserve":{…}},…],"if_versions":{"…":12}}`.
+//! Each operation is a Mesos `Offer.Operation` with an added `agent_id`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +38,7 @@ struct Body<'a> {
     if_versions: BTreeMap<String, u64>,
 }
 
-/// Answers the call.
+/// Handles `POST /api/v1/transaction`.
 pub(crate) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
     let mut options = Options::of(incoming)?;
     match negotiate::of_request(incoming.headers())? {
@@ -69,7 +71,7 @@ fn decode(body: &[u8]) -> Result<Decoded, Failure> {
     Ok((operations.collect::<Result<_, _>>()?, versions.collect::<Result<_, Failure>>()?))
 }
 
-/// Whether a transaction may have so many operations.
+/// Checks the number of operations in a transaction.
 pub(crate) fn check_count(count: usize) -> Result<(), Failure> {
     if !(1..=TRANSACTION_OPERATIONS_MAX).contains(&count) {
         return Err(Failure::bad_request(format!(
@@ -108,7 +110,7 @@ fn no_agent() -> Failure {
     Failure::bad_request("No agent found with specified ID")
 }
 
-/// `If-Match` holds one version, so there must be one agent that it can be of.
+/// Returns the one agent that all operations target. `If-Match` holds only one version.
 fn only_agent(operations: &[Asked]) -> Result<AgentId, Failure> {
     let agents: BTreeSet<&AgentId> = operations.iter().map(|(agent_id, _)| agent_id).collect();
     match agents.first() {
@@ -119,7 +121,7 @@ fn only_agent(operations: &[Asked]) -> Result<AgentId, Failure> {
     }
 }
 
-/// What became of a transaction.
+/// The status of a transaction.
 #[derive(Serialize)]
 struct TransactionEntry<'a> {
     transaction_id: &'a str,
@@ -127,16 +129,16 @@ struct TransactionEntry<'a> {
     principal: Option<&'a str>,
     submitted_at: f64,
     settled_at: Option<f64>,
-    /// Operations that their agents have not confirmed.
+    /// The number of operations that their agents have not confirmed.
     pending: u64,
-    /// Those that failed on their agents.
+    /// The operations that failed on their agents.
     failed: Vec<&'a str>,
     operation_ids: Vec<&'a str>,
-    /// Those which are still on record.
+    /// The operations whose records are still retained.
     operations: Vec<OperationEntry<'a>>,
 }
 
-/// A transaction of which the reader may see no operation looks like one that is not there.
+/// Returns a transaction's status, or 404 if the caller may view none of its operations.
 pub(crate) fn entry(
     app: &App,
     view: &View,

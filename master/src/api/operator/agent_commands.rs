@@ -1,6 +1,6 @@
-//! Commands of operators about a whole agent (spec §5.2, §7.10): MARK_AGENT_GONE, DRAIN_AGENT,
-//! DEACTIVATE_AGENT and REACTIVATE_AGENT. Must not know what they come to for tasks and resources.
-//! Next: `safeguard.rs`.
+//! Operator commands for a whole agent: MARK_AGENT_GONE, DRAIN_AGENT, DEACTIVATE_AGENT,
+//! REACTIVATE_AGENT and changing its principal. Also proposes administrative commands for other
+//! endpoints.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -26,10 +26,10 @@ use crate::state::command::CommandKind;
 use crate::state::command::rejection::Rejection;
 use crate::state::operations::idempotency::IdempotencyKey;
 
-/// Nanoseconds of a second.
+/// Nanoseconds per second.
 const SECOND: i32 = 1_000_000_000;
 
-/// What is asked of which agent, and what that takes.
+/// A command for one agent, with the permissions it requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Asked {
     agent_id: AgentId,
@@ -37,7 +37,7 @@ struct Asked {
     needs: &'static [(Action, &'static str)],
 }
 
-/// Answers a call; 200 once it is committed and applied.
+/// Handles an agent command. Returns 200 once it is committed and applied.
 pub(crate) async fn call(app: &App, incoming: &Incoming, call: Call) -> Result<Response, Failure> {
     let options = Options::of(incoming)?;
     let asked = Asked::of(call)?;
@@ -55,8 +55,8 @@ struct PrincipalBody {
     principal: Option<String>,
 }
 
-/// Moves an agent to another principal. That hands over all its volumes, so it takes the same
-/// permission as giving the agent up.
+/// Moves an agent to another principal. That hands over all its volumes, so it requires the same
+/// permission as MARK_AGENT_GONE.
 pub(crate) async fn set_principal(
     app: &App,
     incoming: &mut Incoming,
@@ -79,7 +79,7 @@ pub(crate) async fn set_principal(
     execute(app, incoming, options, (asked.agent_id, asked.kind)).await
 }
 
-/// Executes a command about an agent that is permitted.
+/// Executes or dry-runs an agent command that is already authorized.
 pub(crate) async fn execute(
     app: &App,
     incoming: &Incoming,
@@ -94,11 +94,11 @@ pub(crate) async fn execute(
     }
     let decided = decide(app, incoming, (options.key, if_versions), kind.clone());
     decided.await.map_err(|failure| as_mesos(&kind, failure))?;
-    // No data, so no content type.
+    // An empty body has no content type.
     Ok(Response::new(Body::empty()))
 }
 
-/// Executes a command about no single agent that is permitted.
+/// Executes a cluster-wide command that is already authorized.
 pub(crate) async fn cluster(
     app: &App,
     incoming: &Incoming,
@@ -109,12 +109,13 @@ pub(crate) async fn cluster(
     decide(app, incoming, (options.key, BTreeMap::new()), kind).await
 }
 
-/// The version that a command about this agent was made on.
+/// Returns the `If-Match` precondition as a version map for this agent.
 pub(crate) fn versions(agent_id: &AgentId, options: &Options) -> BTreeMap<AgentId, u64> {
     options.if_version.map(|version| (agent_id.clone(), version)).into_iter().collect()
 }
 
-/// Has the log decide a command. What it refuses is in the trail by that.
+/// Proposes a command and waits for its result. A rejection is in the log, so it is already
+/// audited.
 pub(crate) async fn decide(
     app: &App,
     incoming: &Incoming,
@@ -131,9 +132,9 @@ pub(crate) async fn decide(
 
 impl Asked {
     fn of(call: Call) -> Result<Self, Failure> {
-        const MARK_GONE: (Action, &str) = (Action::MarkAgentGone, "give up");
+        const MARK_GONE: (Action, &str) = (Action::MarkAgentGone, "mark gone");
         const DRAIN: (Action, &str) = (Action::DrainAgent, "drain");
-        // Members that the type does not name are of no account.
+        // Fields that do not belong to the call type are ignored.
         match (call.r#type(), call) {
             (Type::MarkAgentGone, Call { mark_agent_gone: Some(asked), .. }) => {
                 let agent_id = agent_id(&asked.agent_id).ok_or_else(not_found)?;
@@ -167,7 +168,8 @@ impl Asked {
     }
 }
 
-/// Whoever may not do it learns nothing about the agent.
+/// Authorizes the command without reading the state, so a denied caller learns nothing about the
+/// agent.
 fn permitted(app: &App, incoming: &Incoming, asked: &Asked) -> Result<(), Failure> {
     let principal = incoming.principal.as_ref();
     for (action, what) in asked.needs {
@@ -178,8 +180,7 @@ fn permitted(app: &App, incoming: &Incoming, asked: &Asked) -> Result<(), Failur
     Ok(())
 }
 
-/// Mesos finds no page for an agent that is to be marked gone and was never there; everywhere
-/// else the call is wrong.
+/// Maps an unknown agent to 404 for MARK_AGENT_GONE, as Mesos does. Other calls return 400.
 pub(crate) fn as_mesos(kind: &CommandKind, failure: Failure) -> Failure {
     let is_unknown = matches!(
         &failure,
@@ -207,13 +208,13 @@ fn not_found() -> Failure {
 
 const UNKNOWN: &str = "No agent found with specified ID";
 
-/// A duration as `google.protobuf.Duration` has it; none that is negative.
+/// Converts a `google.protobuf.Duration`, rejecting negative values.
 fn grace(given: &drain_agent::Duration) -> Result<Duration, Failure> {
     let (seconds, nanos) = (given.seconds.unwrap_or_default(), given.nanos.unwrap_or_default());
     match (u64::try_from(seconds), u32::try_from(nanos)) {
         (Ok(seconds), Ok(nanoseconds)) if nanos < SECOND => Ok(Duration::new(seconds, nanoseconds)),
         _ => Err(Failure::bad_request(format!(
-            "Expecting 'max_grace_period' to be a duration of at least nothing, found {seconds} \
+            "Expecting 'max_grace_period' to be a non-negative duration, found {seconds} \
              seconds and {nanos} nanoseconds"
         ))),
     }

@@ -1,6 +1,5 @@
-//! Maintenance of machines: `/maintenance/schedule`, `/maintenance/status`, `/machine/down`,
-//! `/machine/up`, and the calls that read and change the same (spec §5.2, §6.1). Must not decide
-//! what becomes of agents. Next: `transaction.rs`.
+//! Machine maintenance: `/maintenance/schedule`, `/maintenance/status`, `/machine/down`,
+//! `/machine/up` and the equivalent v1 calls.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +23,7 @@ use crate::leader::types::scheduler::InverseAnswer;
 use crate::state::Rule;
 use crate::state::cluster::maintenance::MaintenanceUpdate;
 
-/// The schedule that the reader may see.
+/// Returns the schedule, or an empty one if the caller may not view it.
 pub(crate) fn schedule(picture: &Picture<'_>) -> Schedule {
     if !picture.viewer.sees_schedule() {
         return Schedule::default();
@@ -36,7 +35,8 @@ pub(crate) fn schedule(picture: &Picture<'_>) -> Schedule {
     Schedule { windows: windows.collect() }
 }
 
-/// Machines that drain, with what frameworks said about them, and machines that are down.
+/// Returns the draining machines, with the frameworks' inverse offer responses, and the down
+/// machines.
 pub(crate) fn status(picture: &Picture<'_>, answers: &[InverseAnswer]) -> ClusterStatus {
     if !picture.viewer.sees_maintenance() {
         return ClusterStatus::default();
@@ -82,7 +82,7 @@ pub(crate) async fn write_schedule(
     update(app, incoming, &schedule).await
 }
 
-/// Which way machines go.
+/// The state that machines are moved to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Way {
     Down,

@@ -1,5 +1,11 @@
-//! `POST /api/v1`: the order of checks of spec §5.1, then a read or an operation. Must not know
-//! how the state decides. Next: `answers.rs`, `execute.rs`.
+//! The Mesos v1 operator API, `POST /api/v1`. This file checks leadership, method and body in
+//! Mesos' order, then dispatches by call type. See docs/reference/operator-api.md.
+//!
+//! - `agent_commands.rs`: drain, deactivate, reactivate and mark gone
+//! - `quota.rs`, `weights.rs`, `maintenance.rs`: cluster-wide rules
+//! - `teardown.rs`: framework removal
+//! - `process.rs`: this process's log level and log file
+//! - `events/`: the SUBSCRIBE event stream
 
 pub(super) mod agent_commands;
 pub(super) mod events;
@@ -36,7 +42,7 @@ use super::unversioned::read;
 use super::write::{execute, rules};
 use crate::leader::{Consistency, View};
 
-/// What a call of this type needs.
+/// The handler category of a call type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Read,
@@ -47,23 +53,23 @@ enum Kind {
     Rule,
     /// A command about a whole agent.
     Agent,
-    /// What stands between volumes and their end.
+    /// A change to volume protection or the trash.
     Safeguard,
-    /// More time for reservations.
+    /// A lease renewal.
     Renew,
     /// The stream of events.
     Subscribe,
-    /// Why something is not done.
+    /// An EXPLAIN query.
     Explain,
     /// Files of this process.
     Files,
-    /// How much this process logs.
+    /// A change of this process's log level.
     Logging,
-    /// No call at all.
+    /// The UNKNOWN call type.
     Unknown,
 }
 
-/// Answers a call.
+/// Handles `POST /api/v1`.
 pub(crate) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
     admit(app, incoming).await?;
     if incoming.head.method != Method::POST {
@@ -78,7 +84,7 @@ pub(crate) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response,
     let answer_as = negotiate::of_response(incoming.headers())?;
     match kind_of(kind) {
         Kind::Read => answer_read(app, incoming, kind, answer_as).await,
-        Kind::Mutating => unreachable!("it went another way"),
+        Kind::Mutating => unreachable!("mutating calls are handled above"),
         Kind::Teardown => match &call.teardown {
             Some(asked) => teardown::call(app, incoming, asked).await,
             None => Err(invalid("Expecting 'teardown' to be present")),
@@ -106,7 +112,9 @@ pub(crate) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response,
             Some(asked) => process::set_level(app, incoming, asked),
             None => Err(invalid("Expecting 'set_logging_level' to be present")),
         },
-        Kind::Unknown => Err(Failure::NotImplemented("There is no call UNKNOWN".to_owned())),
+        Kind::Unknown => {
+            Err(Failure::NotImplemented("Call type UNKNOWN is not supported".to_owned()))
+        }
     }
 }
 
@@ -135,7 +143,7 @@ pub(super) async fn mutate(
     execute::operation(app, incoming, options, asked).await
 }
 
-/// Executes a call that sets a rule. Members that its type does not name are of no account.
+/// Executes a call that sets a rule. Fields that do not belong to the call type are ignored.
 async fn rule(app: &App, incoming: &Incoming, kind: Type, call: Call) -> Result<Response, Failure> {
     match (kind, call) {
         (Type::UpdateQuota, Call { update_quota: Some(asked), .. }) => {
@@ -167,9 +175,8 @@ async fn rule(app: &App, incoming: &Incoming, kind: Type, call: Call) -> Result<
     }
 }
 
-/// Leadership comes before the form of the call. Only where it matters is the body looked at
-/// first: a stale read is answered by any master, and a mutating call may wait a moment for a
-/// leader.
+/// Checks leadership before the body is validated. The body is decoded early only where the call
+/// type matters: any master serves a stale read, and a mutating call may wait briefly for a leader.
 async fn admit(app: &App, incoming: &mut Incoming) -> Result<(), Failure> {
     let is_stale = super::consistency(incoming)? == Consistency::Stale;
     let standing = app.settled(None).await;
@@ -192,7 +199,7 @@ async fn admit(app: &App, incoming: &mut Incoming) -> Result<(), Failure> {
     }
 }
 
-/// The call in the body, which is read now unless it was before.
+/// Returns the decoded call, reading the body unless the fast path already has.
 pub(super) async fn decode(incoming: &mut Incoming) -> Result<(Type, Box<Call>), Failure> {
     if let Some(known) = incoming.call.take() {
         return Ok(known);
@@ -221,7 +228,7 @@ fn invalid(reason: &str) -> Failure {
     Failure::bad_request(format!("Failed to validate master::Call: {reason}"))
 }
 
-/// Validation of the call as a whole: the member that its type names must be there.
+/// Checks that the field required by the call type is present.
 fn check(kind: Type, call: &Call) -> Result<(), Failure> {
     let expect = |is_there: bool, member: &str| match is_there {
         true => Ok(()),
@@ -327,7 +334,7 @@ async fn answer_read(
         Type::GetLoggingLevel => v1_messages::logging_level(&app.config),
         Type::GetFlags if viewer.sees_flags() => v1_messages::flags(&app.config),
         Type::GetFlags => {
-            return Err(Failure::Forbidden("the flags are not for everybody to see".to_owned()));
+            return Err(Failure::Forbidden("not authorized to view the flags".to_owned()));
         }
         Type::GetMetrics => v1_messages::metrics(&read::samples_for(app, incoming).await),
         _ => {
@@ -372,7 +379,7 @@ fn respond(answer: &master::Response, answer_as: Media) -> Response {
     response
 }
 
-/// Answers with all tasks or agents, which may be very many.
+/// Streams GET_STATE, GET_TASKS or GET_AGENTS, which can be very large.
 async fn large(
     app: &App,
     incoming: &Incoming,
@@ -392,7 +399,7 @@ async fn large(
     Ok(response)
 }
 
-/// Answers that need the state.
+/// Renders the reads that need the state.
 fn of_picture(app: &App, kind: Type, picture: &Picture<'_>) -> master::Response {
     match kind {
         Type::GetFrameworks => v1_messages::frameworks(picture),

@@ -1,5 +1,5 @@
-//! What concerns this process and not the cluster: how much it logs, and its log as a file (spec
-//! §5.2, §6): `/logging/toggle`, `/files/*`, and the calls of the same meaning. Next: `read.rs`.
+//! Endpoints local to this process: its log level (`/logging/toggle`), its log file (`/files/*`)
+//! and the equivalent v1 calls.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ use crate::api::request::error::Failure;
 use crate::api::request::options::{Earnest, Options};
 use crate::api::unversioned::read;
 
-/// Under which name Mesos' clients look for the log.
+/// The virtual path at which Mesos clients expect the log.
 const LOG: &str = "/master/log";
 
-/// `/logging/toggle`: tells how much is logged, or raises it for a time.
+/// Handles `/logging/toggle`: returns the log level, or raises it temporarily.
 pub(crate) fn toggle(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
     may_read(app, incoming, "/logging/toggle")?;
     match Raise::asked(incoming.query()?).map_err(Failure::bad_request)? {
@@ -44,13 +44,13 @@ pub(super) fn set_level(
 
 fn raise(app: &App, incoming: &Incoming, asked: Raise) -> Result<Response, Failure> {
     if !app.viewer(incoming).sets_log_level() {
-        let text = "the level of logging is not for everybody to set";
+        let text = "not authorized to set the log level";
         return Err(Failure::Forbidden(text.to_owned()));
     }
     if Options::of(incoming)?.earnest == Earnest::Real {
         app.config.verbosity.raise(asked, incoming.principal.as_ref());
     }
-    // No data, so no content type.
+    // An empty body has no content type.
     Ok(Response::new(Body::empty()))
 }
 
@@ -94,15 +94,15 @@ pub(crate) async fn call(
     }
 }
 
-/// Whether the lists let the reader have an endpoint that they name.
+/// Checks the ACLs on an endpoint path.
 fn may_read(app: &App, incoming: &Incoming, path: &str) -> Result<(), Failure> {
     match app.viewer(incoming).reads(path) {
         true => Ok(()),
-        false => Err(Failure::Forbidden(format!("{path} is not for everybody to read"))),
+        false => Err(Failure::Forbidden(format!("not authorized to read {path}"))),
     }
 }
 
-/// The files of this process, and whether they are for this reader.
+/// Returns the files that this process exposes, with the caller's permission.
 fn shown(app: &App, incoming: &Incoming) -> Files {
     let is_permitted = app.viewer(incoming).reads_log();
     let log = app.config.log_file.clone();
@@ -111,7 +111,7 @@ fn shown(app: &App, incoming: &Incoming) -> Files {
     Files { shown: log.into_iter().collect() }
 }
 
-/// Looks at files where it may take a while.
+/// Runs a file operation on a blocking thread.
 async fn on_disk<T: Send + 'static>(
     look: impl FnOnce() -> Result<T, FileError> + Send + 'static,
 ) -> Result<T, Failure> {

@@ -1,5 +1,4 @@
-//! Quota of roles: `/quota`, and the calls that read and change it in both of Mesos' forms
-//! (spec §5.2, §5.5, §6.1). Must not decide whether there is enough. Next: `weights.rs`.
+//! Role quotas: `/quota`, UPDATE_QUOTA and the older SET_QUOTA and REMOVE_QUOTA.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -25,7 +24,7 @@ use crate::state::cluster::quota::{Prior, QuotaUpdate};
 /// Resource names in all quotas together. The allocator keeps a sum per role and name.
 const NAMES_MAX: usize = 256;
 
-/// The quotas that the reader may see.
+/// Returns the quotas that the caller may view.
 pub(crate) fn status(picture: &Picture<'_>) -> QuotaStatus {
     let quotas = picture.view.state.quotas();
     convert::quota::status(quotas.filter(|(role, _)| picture.viewer.sees_quota(role.as_str())))
@@ -43,7 +42,7 @@ pub(crate) async fn write(app: &App, incoming: &mut Incoming) -> Result<Response
     set(app, incoming, request).await
 }
 
-/// What stands behind `/quota/`.
+/// Extracts the role from `/quota/<role>`.
 fn named_in(path: &str) -> Result<String, Failure> {
     let segments: Option<Vec<Cow<'_, str>>> =
         path.split('/').filter(|segment| !segment.is_empty()).map(form::decode_path).collect();
@@ -95,7 +94,7 @@ async fn change(app: &App, incoming: &Incoming, update: QuotaUpdate) -> Result<R
     let principal = incoming.principal.as_ref();
     let permitted = app.config.authorizer.quota(principal, roles());
     if permitted.is_ok() {
-        // The leader has applied everything that it has answered.
+        // A stale read suffices: the leader applies every write before it responds.
         let state = app.view(incoming, Consistency::Stale).await?.state;
         check_names(state.quotas().map(|(_, quota)| quota), &update)?;
     }

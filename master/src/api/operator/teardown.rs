@@ -1,6 +1,5 @@
-//! TEARDOWN by an operator (spec §5.2, §6.1): a framework is removed with all its tasks, whether
-//! it is connected or not. Reservations and volumes stay. Must not know what that comes to on
-//! agents. Next: `administer.rs`.
+//! Operator TEARDOWN: removes a framework and its tasks, whether or not it is connected. Its
+//! reservations and volumes remain.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +20,7 @@ use crate::leader::Consistency;
 use crate::state::State;
 use crate::state::command::CommandKind;
 
-/// The unversioned endpoint: `frameworkId=…` in a form body.
+/// Handles `/teardown`, which takes `frameworkId=…` in a form body.
 pub(crate) async fn legacy(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
     let body = incoming.bytes().await?;
     let malformed = |why: &dyn std::fmt::Display| format!("Unable to decode query string: {why}");
@@ -35,7 +34,7 @@ pub(crate) async fn legacy(app: &App, incoming: &mut Incoming) -> Result<Respons
     remove(app, incoming, id).await
 }
 
-/// The call of `/api/v1`.
+/// Handles the v1 TEARDOWN call.
 pub(crate) async fn call(
     app: &App,
     incoming: &Incoming,
@@ -56,19 +55,19 @@ async fn remove(app: &App, incoming: &Incoming, id: &str) -> Result<Response, Fa
     }
     drop(state);
     agent_commands::cluster(app, incoming, options, kind).await?;
-    // No data, so no content type.
+    // An empty body has no content type.
     Ok(Response::new(Body::empty()))
 }
 
-/// Whether the caller may remove the framework. Whoever may not see it learns that it is there:
-/// Mesos, too, looks for it before it asks for the permission.
+/// Checks that the caller may remove the framework. As in Mesos, the lookup comes first, so a
+/// denied caller can learn that the framework exists.
 fn permitted(
     app: &App,
     incoming: &Incoming,
     (state, framework_id): (&State, &FrameworkId),
     options: &Options,
 ) -> Result<(), Failure> {
-    // A call under a key may be the repeat of the one that removed it.
+    // A call with an idempotency key may be a retry of the one that removed the framework.
     let removed = || {
         options.key.as_ref()?;
         state.completed_frameworks().find(|framework| framework.id == *framework_id)
@@ -79,7 +78,7 @@ fn permitted(
         app.config.authorizer.may(incoming.principal.as_ref(), Action::TeardownFramework, owner);
     match may {
         true => Ok(()),
-        false => Err(Failure::Forbidden(format!("framework {framework_id} is not yours to end"))),
+        false => Err(Failure::Forbidden(format!("not authorized to tear down {framework_id}"))),
     }
 }
 

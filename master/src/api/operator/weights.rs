@@ -1,5 +1,4 @@
-//! Weights of roles: `/weights`, GET_WEIGHTS and UPDATE_WEIGHTS (spec §5.2, §6.1). Must not know
-//! shares. Next: `transaction.rs`.
+//! Role weights: `/weights`, GET_WEIGHTS and UPDATE_WEIGHTS.
 
 use axum::response::Response;
 use proto::convert;
@@ -24,7 +23,7 @@ struct Entry<'a> {
     weight: f64,
 }
 
-/// The weights that were given and that the reader may see.
+/// Returns the explicitly set weights that the caller may view.
 pub(crate) fn infos(picture: &Picture<'_>) -> Vec<WeightInfo> {
     let weights = picture.view.state.weights();
     convert::quota::weights_to_wire(

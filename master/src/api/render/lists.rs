@@ -1,5 +1,5 @@
-//! The long lists of a document, tasks and agents: who stands in them is gathered first, and they
-//! are printed when their turn comes. Must not know in which form. Next: `dump.rs`.
+//! The task and agent lists of a streamed body. Elements are selected first and serialized later,
+//! as the body is sent.
 
 use std::sync::Arc;
 
@@ -13,16 +13,16 @@ use super::streamed_body::{Document, Joined};
 use super::v1_messages::tasks::shown;
 use crate::state::{Agent, Framework, Task};
 
-/// Most agents that are printed together.
+/// The maximum number of agents serialized together.
 const PART_AGENTS: usize = 256;
-/// Most tasks of a run.
+/// The maximum number of tasks in a run.
 const RUN_TASKS: usize = 256;
-/// An agent is about as much work as so many tasks.
+/// The cost of serializing an agent, in tasks.
 const AGENT_WEIGHT: usize = 4;
-/// Agents from which on a thread costs less than a walk over them.
+/// Above this many agents, a separate thread costs less than scanning them inline.
 const MANY_AGENTS: usize = 500;
 
-/// Tasks by the list that they stand in.
+/// Tasks grouped by the response list they belong to.
 #[derive(Default)]
 pub(crate) struct Tasks {
     pub(crate) reachable: TaskList,
@@ -30,15 +30,16 @@ pub(crate) struct Tasks {
     pub(crate) completed: TaskList,
 }
 
-/// Tasks in their order.
+/// An ordered list of tasks.
 #[derive(Default)]
 pub(crate) struct TaskList(Vec<Run>);
 
-/// Some tasks that follow one another, one at least.
+/// One or more consecutive tasks.
 enum Run {
-    /// A part of those of a framework, as it stands there.
+    /// An unfiltered subtree of a framework's tasks.
     Whole(Trie<TaskId, Arc<Task>>),
-    /// To hold each one costs a third of printing it.
+    /// Individually selected tasks. Cloning each `Arc` costs a third as much as serializing the
+    /// task.
     Picked(Vec<Arc<Task>>),
 }
 
@@ -52,11 +53,11 @@ impl TaskList {
 }
 
 impl Tasks {
-    /// Those of a framework that the reader may see.
+    /// Returns the tasks of a framework that the caller may view.
     pub(crate) fn of(picture: &Picture<'_>, framework: &Framework) -> Self {
         let mut tasks = Self::default();
         let is_seen = |task: &&Arc<Task>| picture.sees_task(framework, task);
-        // To look at each task takes a fifth of the time to print it.
+        // Skip filtering where possible: inspecting a task costs a fifth as much as serializing it.
         let are_alike = picture.viewer.sees_every_task() && framework.unreachable_tasks == 0;
         for part in framework.tasks.split(RUN_TASKS) {
             if !are_alike {
@@ -75,7 +76,7 @@ impl Tasks {
         tasks
     }
 
-    /// Those of all frameworks. Every task of one that was removed counts as completed.
+    /// Returns the tasks of all frameworks. Every task of a removed framework counts as completed.
     pub(crate) fn all(picture: &Picture<'_>) -> Self {
         let mut all = Self::default();
         for own in picture.frameworks().map(|framework| Self::of(picture, framework)) {
@@ -110,8 +111,8 @@ impl Run {
 }
 
 impl Document {
-    /// Adds what takes a walk over the cluster. Those over a large one are made side by side, on
-    /// threads that serve no connection.
+    /// Appends content that needs a scan of the cluster. In a large cluster, scans run in parallel
+    /// on blocking threads.
     pub(crate) fn gather(
         &mut self,
         source: &Arc<Source>,
@@ -122,7 +123,7 @@ impl Document {
         if is_large { self.later(move || walk(&source)) } else { self.append(walk(&source)) }
     }
 
-    /// Adds tasks. `print` gets some at a time, and joins those itself.
+    /// Appends tasks. `print` receives one run at a time and writes the separators within it.
     pub(crate) fn tasks(
         &mut self,
         list: TaskList,
@@ -137,7 +138,7 @@ impl Document {
         }
     }
 
-    /// Adds these agents of the source.
+    /// Appends the given agents.
     pub(crate) fn agents<'a>(
         &mut self,
         (source, agents): (&Arc<Source>, impl Iterator<Item = &'a Arc<Agent>>),

@@ -1,4 +1,14 @@
-//! Render.
+//! Builds response bodies from a snapshot of the state, filtered by the caller's permissions.
+//! Nothing here changes the state.
+//!
+//! - `read_context.rs`, `offers.rs`: the inputs of a read
+//! - `usage.rs`, `roles.rs`: resource totals by framework and by role
+//! - `v1_messages/`: v1 operator API messages
+//! - `v1_state/`: the large v1 responses, streamed
+//! - `unversioned/`: the JSON objects of the unversioned endpoints
+//! - `streamed_body/`, `lists.rs`, `prefetch.rs`: parallel rendering of large bodies
+//! - `records.rs`: RecordIO framing
+//! - `version.rs`: versions and capabilities
 
 pub(super) mod lists;
 pub(super) mod offers;

@@ -1,6 +1,6 @@
-//! Offers that are out, by agent and by framework. They belong to the leader alone and are no
-//! part of the replicated state, so that they are asked for beside it: an offer that is accepted
-//! in between may be missing, or show beside what it was used for. Next: `usage.rs`.
+//! Outstanding offers, indexed by agent and by framework. Offers are leader-local and read
+//! separately from the replicated state, so one accepted in between may be missing or appear
+//! alongside its result.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::usage::allocated_sum;
 use crate::api::App;
 use crate::leader::types::scheduler::Offer;
 
-/// The offers of one moment.
+/// A snapshot of the outstanding offers.
 #[derive(Debug, Default)]
 pub(crate) struct Offers {
     all: Vec<Offer>,
@@ -20,36 +20,36 @@ pub(crate) struct Offers {
 }
 
 impl Offers {
-    /// Those of this moment; none on a master that does not lead.
+    /// Fetches the outstanding offers. A follower has none.
     pub(crate) async fn now(app: &App) -> Self {
         Self::from(app.handle.outstanding_offers().await)
     }
 
-    /// Those made to a framework.
+    /// Returns the offers made to a framework.
     pub(crate) fn to(&self, framework_id: &FrameworkId) -> impl Iterator<Item = &Offer> {
         let places = self.by_framework.get(framework_id).into_iter().flatten();
         places.map(|place| &self.all[*place])
     }
 
-    /// Those of an agent.
+    /// Returns the offers of an agent's resources.
     pub(crate) fn of_agent(&self, agent_id: &AgentId) -> impl Iterator<Item = &Offer> {
         let places = self.by_agent.get(agent_id).into_iter().flatten();
         places.map(|place| &self.all[*place])
     }
 
-    /// What of an agent is offered; a shared volume with one share per offer.
+    /// Returns the total offered on an agent. A shared volume has one share per offer.
     pub(crate) fn on(&self, agent_id: &AgentId) -> Resources {
         let mut sum = Resources::new();
         self.of_agent(agent_id).for_each(|offer| sum.add_all(&offer.resources));
         sum
     }
 
-    /// The same, by role.
+    /// Returns the total offered on an agent, allocated by role.
     pub(crate) fn allocated_on(&self, agent_id: &AgentId) -> Resources {
         allocated_sum(self.of_agent(agent_id).map(|offer| (&offer.role, &offer.resources)))
     }
 
-    /// All of them.
+    /// Iterates over all offers.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Offer> {
         self.all.iter()
     }

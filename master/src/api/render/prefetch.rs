@@ -1,6 +1,6 @@
-//! A walk over more records than a processor keeps at hand. They lie far apart, and so do their
-//! parts: to wait for each in its turn takes as long as to print it. So the processor is told
-//! which ones come next. Must not change what is walked over. Next: `lists.rs`.
+//! Iterators that prefetch records into the CPU cache. Records and their fields are scattered in
+//! memory, and the cache misses would take as long as the serialization. The order of iteration is
+//! unchanged.
 
 use std::ptr;
 use std::sync::Arc;
@@ -10,23 +10,23 @@ use branches::prefetch_read_data;
 use crate::state::frameworks::tasks::TaskKind;
 use crate::state::{Agent, Task};
 
-/// Records that are worked on while memory answers.
+/// The prefetch distance per stage, in records.
 const LEAD: usize = 3;
-/// What a processor fetches at a time.
+/// The cache line size.
 const LINE_BYTES: usize = 64;
-/// What is fetched of one part. The processor sees by itself that a longer one is read.
+/// The maximum bytes prefetched per value. The hardware prefetcher handles the rest.
 const PART_BYTES_MAX: usize = 16 * LINE_BYTES;
-/// The nearest cache.
+/// The locality hint for the nearest cache.
 const NEAREST: i32 = 0;
 
-/// Records of which no part is read that lies elsewhere.
+/// Prefetches only the records, for callers that follow no pointers in them.
 pub(crate) fn records<'a, T: 'a>(
     all: impl IntoIterator<Item = &'a Arc<T>>,
 ) -> impl ExactSizeIterator<Item = &'a Arc<T>> {
     walk(all, |_| {}, |_| {})
 }
 
-/// Tasks that are shown.
+/// Prefetches tasks and the fields that rendering reads.
 pub(crate) fn tasks<'a>(
     all: impl IntoIterator<Item = &'a Arc<Task>>,
 ) -> impl ExactSizeIterator<Item = &'a Arc<Task>> {
@@ -46,7 +46,7 @@ pub(crate) fn tasks<'a>(
     })
 }
 
-/// Agents that are shown.
+/// Prefetches agents and the fields that rendering reads.
 pub(crate) fn agents<'a>(
     all: impl IntoIterator<Item = &'a Arc<Agent>>,
 ) -> impl ExactSizeIterator<Item = &'a Arc<Agent>> {
@@ -62,8 +62,8 @@ pub(crate) fn agents<'a>(
     })
 }
 
-/// The same records in the same order. Where a part lies is known once its record is there, and so
-/// on: each of the three steps goes ahead of the next one.
+/// Yields the records in order, prefetching in three stages: the record, its pointees, and theirs.
+/// Each stage runs ahead of the next, which needs the addresses it loads.
 fn walk<'a, T: 'a>(
     all: impl IntoIterator<Item = &'a Arc<T>>,
     fetch_parts: impl Fn(&T),
@@ -87,7 +87,7 @@ fn walk<'a, T: 'a>(
     })
 }
 
-/// Asks for the bytes of a value, and does not wait for them.
+/// Prefetches a value without waiting for it.
 #[inline(always)]
 fn fetch<T: ?Sized>(value: &T) {
     let begin = ptr::from_ref(value).cast::<u8>();

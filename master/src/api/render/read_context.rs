@@ -1,5 +1,5 @@
-//! What a read shows: the state of one moment, the offers that are out, and the rights of who
-//! reads. Pure. Must not know in which form an answer goes out. Next: `shapes.rs`.
+//! The inputs of a read: a snapshot of the state, the outstanding offers and the caller's
+//! permissions.
 
 use resources::types::id::Principal;
 
@@ -12,7 +12,7 @@ use crate::state::agents::Agent;
 use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::Task;
 
-/// What a picture shows, kept for as long as its reader takes.
+/// The owned form of a `ReadContext`, kept alive while a response is streamed.
 pub(crate) struct Source {
     pub(crate) view: View,
     pub(crate) offers: Offers,
@@ -21,14 +21,14 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// The picture for who reads.
+    /// Borrows the context for rendering.
     pub(crate) fn picture(&self) -> Picture<'_> {
         let viewer = Viewer::new(&self.authorizer, self.principal.as_ref());
         Picture { view: &self.view, offers: &self.offers, viewer }
     }
 }
 
-/// Everything that an answer is read off.
+/// Everything needed to render a response.
 #[derive(Clone, Copy)]
 pub(crate) struct Picture<'a> {
     pub(crate) view: &'a View,
@@ -37,26 +37,25 @@ pub(crate) struct Picture<'a> {
 }
 
 impl<'a> Picture<'a> {
-    /// Whether an agent is connected and to be used.
+    /// Returns whether an agent is connected and activated.
     pub(crate) fn is_active(&self, agent: &Agent) -> bool {
         self.view.is_connected(&agent.id) && agent.activation.is_active()
     }
 
-    /// Frameworks that are not removed, as far as the reader may see them.
+    /// Returns the registered frameworks that the caller may view.
     pub(crate) fn frameworks(&self) -> impl Iterator<Item = &'a Framework> + use<'a> {
         let viewer = self.viewer;
         self.view.state.frameworks().filter(move |framework| viewer.sees_framework(&framework.info))
     }
 
-    /// The last removed frameworks, as far as the reader may see them.
+    /// Returns the recently removed frameworks that the caller may view.
     pub(crate) fn completed_frameworks(&self) -> impl Iterator<Item = &'a Framework> + use<'a> {
         let viewer = self.viewer;
         let completed = self.view.state.completed_frameworks();
         completed.filter(move |framework| viewer.sees_framework(&framework.info))
     }
 
-    /// Tasks of a framework that are not forgotten, of agents that are there or of
-    /// those that are not, as far as the reader may see them.
+    /// Returns a framework's current tasks with this reachability that the caller may view.
     pub(crate) fn tasks(
         &self,
         framework: &'a Framework,
@@ -69,7 +68,7 @@ impl<'a> Picture<'a> {
             .filter(move |task| picture.sees_task(framework, task))
     }
 
-    /// The same, whether reachable or not.
+    /// Returns a framework's visible current tasks, reachable ones first.
     pub(crate) fn known_tasks(
         &self,
         framework: &'a Framework,
@@ -78,7 +77,7 @@ impl<'a> Picture<'a> {
         self.tasks(framework, there).chain(self.tasks(framework, away))
     }
 
-    /// Tasks of a framework that ended and were acknowledged, newest last.
+    /// Returns a framework's visible terminal and acknowledged tasks, newest last.
     pub(crate) fn completed_tasks(
         &self,
         framework: &'a Framework,
@@ -88,7 +87,7 @@ impl<'a> Picture<'a> {
         tasks.filter(move |task: &&Task| picture.sees_task(framework, task))
     }
 
-    /// Executors of a framework, as far as the reader may see them.
+    /// Returns a framework's executors that the caller may view.
     pub(crate) fn executors<'u>(
         &self,
         framework: &'u Framework,
@@ -104,14 +103,14 @@ impl<'a> Picture<'a> {
         })
     }
 
-    /// Whether a task of a framework is for the reader to see.
+    /// Returns whether the caller may view a task.
     pub(crate) fn sees_task(&self, framework: &Framework, task: &Task) -> bool {
         self.viewer.sees_every_task()
             || self.viewer.sees_task(&framework.info, stored_info::task(task).user())
     }
 }
 
-/// Whether the agent of a task is there.
+/// Whether a task's agent is reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
     Reachable,
@@ -119,7 +118,7 @@ pub(crate) enum Reach {
 }
 
 impl Reach {
-    /// Where a task belongs.
+    /// Returns a task's reachability.
     pub(crate) fn of(task: &Task) -> Self {
         if task.is_unreachable() { Self::Unreachable } else { Self::Reachable }
     }

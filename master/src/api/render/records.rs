@@ -1,12 +1,11 @@
-//! Messages as records of a stream: compact, and each in its frame. Pure. Must not know what they
-//! say. Next: `scheduler/mod.rs`.
+//! Encodes messages as compact RecordIO records.
 
 use axum::body::Bytes;
 use edge::media::Media;
 use prost::{Message, Name};
 use proto::{json, recordio};
 
-/// The record of a message.
+/// Encodes a message and frames it as one record.
 pub(crate) fn frame<M: Message + Name>(media: Media, message: &M) -> Bytes {
     let record = match media {
         Media::Json => json::encode_response(message),

@@ -1,6 +1,5 @@
-//! Which roles there are, who is in each, and what is reserved, used and offered for each
-//! (spec §3, §6.2): for `/roles` and GET_ROLES. Pure. Must not know in which encoding they go
-//! out. Next: `read.rs`.
+//! Roles with their frameworks and their reserved, allocated and offered resources, for `/roles`
+//! and GET_ROLES.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +15,7 @@ use super::read_context::Picture;
 use super::usage::allocated_to;
 use crate::state::State;
 
-/// Amounts by the name of their resource.
+/// Amounts by resource name.
 type Amounts = BTreeMap<String, f64>;
 
 /// The body of `/roles`.
@@ -31,13 +30,13 @@ pub(crate) struct RoleEntry<'a> {
     name: String,
     weight: f64,
     quota: Quota,
-    /// What is allocated or offered; the two below, together.
+    /// The sum of `allocated` and `offered`.
     resources: Amounts,
     allocated: Amounts,
     offered: Amounts,
     reserved: Amounts,
     frameworks: Vec<&'a FrameworkId>,
-    /// Ours, and only where it is so.
+    /// A Holdfast extension, present only if true.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     guarded: bool,
     #[serde(skip)]
@@ -52,19 +51,20 @@ struct Quota {
     consumed: Amounts,
 }
 
-/// What there is of a role.
+/// The frameworks and resource totals of a role.
 #[derive(Debug, Default)]
 struct Holding<'a> {
     frameworks: Vec<&'a FrameworkId>,
-    /// With what is below the role, as all sums here.
+    /// Like all sums here, includes descendant roles.
     reserved: Sums,
     allocated: Sums,
     offered: Sums,
-    /// What is allocated and neither reserved nor revocable: reservations count by themselves.
+    /// Allocated resources that are neither reserved nor revocable. Reservations are counted
+    /// separately.
     plain: Sums,
     /// Reservations on unreachable and unregistered agents. They count against quota.
     absent: Sums,
-    /// What is allocated or offered to the role itself, with that allocation.
+    /// The resources allocated or offered to this exact role, with allocation info.
     in_use: Resources,
 }
 
@@ -94,9 +94,9 @@ impl Sums {
 }
 
 impl<'a> Roles<'a> {
-    /// The roles that this reader may see: those of the whitelist if there is one, otherwise
-    /// those with a framework, an allocation, an offer, a reservation, a quota or a weight; with
-    /// all their ancestors. What is held below a role counts for it.
+    /// Returns the roles that the caller may view, with their ancestors. These are the whitelisted
+    /// roles if there is a whitelist, and otherwise those with a framework, allocation, offer,
+    /// reservation, quota, weight or guard. Totals include descendant roles.
     pub(crate) fn of(picture: &Picture<'a>, whitelist: Option<&BTreeSet<Role>>) -> Self {
         let mut held = holdings(picture);
         let known: BTreeSet<Role> = match whitelist {
@@ -129,7 +129,7 @@ impl<'a> RoleEntry<'a> {
                     .map(|(name, amount)| (name.to_owned(), amount.to_f64()))
                     .collect(),
                 limit: limits.collect(),
-                // Reservations count as consumed, whether anybody uses them or not (spec §5.5).
+                // Reservations count as consumed even if they are unused.
                 consumed: held.reserved.and(&held.absent).and(&held.plain).amounts(),
             },
             resources: held.allocated.and(&held.offered).amounts(),
@@ -150,18 +150,18 @@ impl<'a> RoleEntry<'a> {
         self.weight
     }
 
-    /// Frameworks that are subscribed in this role.
+    /// Returns the frameworks subscribed to this role.
     pub(crate) fn frameworks(&self) -> impl Iterator<Item = &'a FrameworkId> {
         self.frameworks.iter().copied()
     }
 
-    /// What is allocated or offered to this very role.
+    /// Returns the resources allocated or offered to this exact role.
     pub(crate) const fn in_use(&self) -> &Resources {
         &self.in_use
     }
 }
 
-/// What each role has; ancestors of a role with anything are there, too.
+/// Computes the totals of every role in use and of its ancestors.
 fn holdings<'a>(picture: &Picture<'a>) -> BTreeMap<Role, Holding<'a>> {
     let mut held = Holdings::default();
     for agent in picture.view.state.counted_agents() {
@@ -211,7 +211,7 @@ impl<'a> Holdings<'a> {
         self.0.entry(role.clone()).or_default()
     }
 
-    /// A change of a role and of everything above it.
+    /// Applies a change to a role and all its ancestors.
     fn upwards(&mut self, role: &Role, change: impl Fn(&mut Holding<'a>)) {
         change(self.at(role));
         role.ancestors().for_each(|ancestor| change(self.at(&ancestor)));

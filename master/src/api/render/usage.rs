@@ -1,5 +1,5 @@
-//! What frameworks use and run on all agents: one walk over the agents for a whole answer. Pure.
-//! Next: `picture.rs`.
+//! The resources and executors of each framework, collected in one pass over the agents per
+//! response.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +15,14 @@ use crate::state::agents::Agent;
 use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::Executor;
 
-/// What each framework uses, and the executors it runs.
+/// The used resources and running executors of each framework.
 #[derive(Debug, Default)]
 pub(crate) struct Usage<'a> {
     by_framework: BTreeMap<&'a FrameworkId, Vec<Part<'a>>>,
     executors: BTreeMap<&'a FrameworkId, Vec<Running<'a>>>,
 }
 
-/// An executor and where it runs.
+/// An executor and its agent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Running<'a> {
     pub(crate) agent_id: &'a AgentId,
@@ -30,7 +30,7 @@ pub(crate) struct Running<'a> {
     pub(crate) executor: &'a Executor,
 }
 
-/// What a framework uses on some agent in one role, in unallocated form.
+/// The resources that a framework uses on one agent in one role, without allocation info.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Part<'a> {
     pub(crate) role: &'a Role,
@@ -38,7 +38,7 @@ pub(crate) struct Part<'a> {
 }
 
 impl<'a> Usage<'a> {
-    /// What is used by this state.
+    /// Collects the usage from a state.
     pub(crate) fn of(state: &'a State) -> Self {
         let mut usage = Self::default();
         for agent in prefetch::records(state.shared_agents()).filter(|agent| agent.is_counted()) {
@@ -54,12 +54,12 @@ impl<'a> Usage<'a> {
         usage
     }
 
-    /// What a framework uses, agent by agent.
+    /// Returns a framework's usage per agent and role.
     pub(crate) fn parts(&self, framework_id: &FrameworkId) -> &[Part<'a>] {
         self.by_framework.get(framework_id).map_or(&[], Vec::as_slice)
     }
 
-    /// All resources of a framework; a shared volume once per agent and role.
+    /// Returns all resources of a framework. A shared volume appears once per agent and role.
     pub(crate) fn resources(
         &self,
         framework_id: &FrameworkId,
@@ -67,18 +67,18 @@ impl<'a> Usage<'a> {
         self.parts(framework_id).iter().flat_map(|part| part.resources.iter())
     }
 
-    /// The same as one set, by role.
+    /// Returns a framework's resources as one set, allocated by role.
     pub(crate) fn allocated(&self, framework_id: &FrameworkId) -> Resources {
         allocated_sum(self.parts(framework_id).iter().map(|part| (part.role, part.resources)))
     }
 
-    /// The executors of a framework.
+    /// Returns the executors of a framework.
     pub(crate) fn executors(&self, framework_id: &FrameworkId) -> &[Running<'a>] {
         self.executors.get(framework_id).map_or(&[], Vec::as_slice)
     }
 }
 
-/// What one framework uses, by role.
+/// Computes one framework's resources, allocated by role.
 pub(crate) fn allocated_by(state: &State, framework: &Framework) -> Resources {
     let agents = framework.agents.keys().filter_map(|agent_id| state.agent(agent_id));
     let shares = agents.filter(|agent| agent.is_counted()).flat_map(|agent| &agent.used_by);
@@ -86,12 +86,12 @@ pub(crate) fn allocated_by(state: &State, framework: &Framework) -> Resources {
     allocated_sum(own.map(|((_, role), used)| (role, used)))
 }
 
-/// What of an agent is used, by role.
+/// Returns the used resources of an agent, allocated by role.
 pub(crate) fn allocated(agent: &Agent) -> Resources {
     allocated_sum(agent.used_by.iter().map(|((_, role), used)| (role, used)))
 }
 
-/// The sum of what each role has.
+/// Sums resources by role.
 pub(crate) fn by_role<'a>(
     shares: impl Iterator<Item = (&'a Role, &'a Resources)>,
 ) -> BTreeMap<&'a Role, Resources> {
@@ -102,7 +102,7 @@ pub(crate) fn by_role<'a>(
     sums
 }
 
-/// The same as one set, each part allocated to its role.
+/// Sums resources into one set, each allocated to its role.
 pub(crate) fn allocated_sum<'a>(
     shares: impl Iterator<Item = (&'a Role, &'a Resources)>,
 ) -> Resources {
@@ -113,7 +113,7 @@ pub(crate) fn allocated_sum<'a>(
     all
 }
 
-/// The same resources, allocated to a role.
+/// Returns the resources allocated to a role.
 pub(crate) fn allocated_to(resources: &Resources, role: &Role) -> Resources {
     resources.map(|resource| unversioned::allocated(resource, role))
 }

@@ -1,5 +1,4 @@
-//! What this program says of itself: versions, the moment of its build, and the capabilities
-//! that Mesos' clients look for. Must not know any state. Next: `read.rs`.
+//! The version, build time and capabilities that Mesos clients look for.
 
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -7,11 +6,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use proto::mesos::v1::agent_info::capability::Type as Capability;
 use serde::Serialize;
 
-/// The level of compatibility. Clients take it apart at the dots and need whole numbers.
+/// The Mesos version that Holdfast is compatible with. Clients split it at dots and expect
+/// integers.
 pub(crate) const VERSION: &str = "1.11.0";
 /// The version of this program.
 pub(crate) const HOLDFAST_VERSION: &str = env!("CARGO_PKG_VERSION");
-/// What each agent of this program can do.
+/// The capabilities of every Holdfast agent.
 pub(crate) const AGENT_CAPABILITIES: &[&str] = &[
     "MULTI_ROLE",
     "HIERARCHICAL_ROLE",
@@ -22,11 +22,11 @@ pub(crate) const AGENT_CAPABILITIES: &[&str] = &[
     "AGENT_DRAINING",
     "TASK_RESOURCE_LIMITS",
 ];
-/// Those that GET_AGENTS names. Clients that are older than the others give the whole answer up
-/// over a name that they do not know; `/slaves` names all.
+/// The capabilities listed by GET_AGENTS. Older clients reject the whole response if it has an
+/// unknown one. `/slaves` lists all.
 pub(crate) const AGENT_CAPABILITIES_V1: &[Capability] =
     &[Capability::MultiRole, Capability::HierarchicalRole, Capability::ReservationRefinement];
-/// What each master of this program can do.
+/// The capabilities of every Holdfast master.
 pub(crate) const MASTER_CAPABILITIES: &[&str] = &["AGENT_UPDATE", "AGENT_DRAINING", "QUOTA_V2"];
 
 /// The body of `/version`.
@@ -39,15 +39,15 @@ pub(crate) struct Version {
     pub(crate) build_user: &'static str,
 }
 
-/// Read once: the program file may be replaced while it runs.
+/// The executable's modification time. Read once, since the file may be replaced while it runs.
 static BUILT_AT: LazyLock<u64> = LazyLock::new(|| {
     let modified = std::env::current_exe().and_then(|path| path.metadata()?.modified());
     let at = modified.unwrap_or_else(|_| SystemTime::now());
     at.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 });
 
-/// What this program is and when it was built: the time of its file, so that no build has to
-/// depend on a clock.
+/// Returns the version info. The build time is that of the executable file, so builds need not
+/// embed a timestamp.
 pub(crate) fn version() -> Version {
     Version {
         version: VERSION,

@@ -1,6 +1,13 @@
-//! A request while it is being answered: its head, and its body, which is read at most once and
-//! within the limit, or thrown away so that the client gets to read the answer. Must not know
-//! any endpoint. Next: `mod.rs`.
+//! The request type and the parsing shared by all endpoints. A body is read at most once, up to 8
+//! MiB; an unread body is drained so that the client can read the response.
+//!
+//! - `route.rs`: maps paths to endpoints
+//! - `negotiate.rs`: content negotiation
+//! - `options.rs`: options of mutating calls
+//! - `selection.rs`: filtering and pagination of lists
+//! - `redirect.rs`: locates the leader
+//! - `staleness.rs`: headers of stale reads
+//! - `error/`: errors and their status codes
 
 pub(super) mod error;
 pub(super) mod negotiate;
@@ -31,42 +38,42 @@ use resources::types::id::Principal;
 use self::error::Failure;
 use crate::state::command::{CommandKind, SourceAddr};
 
-/// Largest body that is read (published in the guide).
+/// The maximum size of a request body.
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
-/// How much of an unwanted body is thrown away before the connection is given up.
+/// The maximum bytes of an unread body to drain before closing the connection.
 const DISCARD_BYTES_MAX: usize = 64 << 20;
-/// How long an unwanted body may take.
+/// The timeout for draining an unread body.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Stands in a request's extensions when its client has shown a certificate that we trust.
+/// A request extension that marks a client with a trusted certificate.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Certified;
 
-/// A request while it is being answered.
+/// A request being handled.
 pub(crate) struct Incoming {
     pub(crate) head: Parts,
     pub(crate) principal: Option<Principal>,
-    /// Where it came from, for the audit.
+    /// The client address, for the audit log.
     pub(crate) source: SourceAddr,
-    /// The call in the body of `/api/v1`, if it was read already.
+    /// The `/api/v1` call, if the body is already decoded.
     pub(crate) call: Option<(Type, Box<Call>)>,
-    /// The parameters of the query string, once somebody asked for them.
+    /// The query parameters, parsed on first use.
     query: OnceLock<Result<BTreeMap<String, String>, InvalidForm>>,
-    /// The type of that call, once it is known.
+    /// The `/api/v1` call type, once known.
     pub(crate) named: Option<Type>,
-    /// The command that it asks for, for the trail.
+    /// The requested command, for the audit log.
     command: OnceLock<Box<CommandKind>>,
-    /// Whether the trail was seen to by somebody who knew what it asks for.
+    /// Whether a handler has already audited this request.
     pub(crate) is_noted: AtomicBool,
     body: Content,
 }
 
 enum Content {
-    /// A body can be sent to another thread and not shared; the lock is never taken, it only
-    /// lets a request be borrowed while its answer is waited for.
+    /// The mutex is never locked. It makes the body `Sync`, so that the request can be borrowed
+    /// across an await.
     Unread(Mutex<Body>),
     Read(Bytes),
-    /// It was given up before its end.
+    /// Reading the body timed out or was cancelled.
     Late,
 }
 
@@ -86,17 +93,17 @@ impl Incoming {
         }
     }
 
-    /// Says which command it asks for, as soon as that is known: the trail names it from then on.
+    /// Records the requested command, so that the audit log can name it if the request fails.
     pub(crate) fn asks_for(&self, kind: &CommandKind) {
         self.command.get_or_init(|| Box::new(kind.clone()));
     }
 
-    /// That command.
+    /// Returns the requested command, if known.
     pub(crate) fn command(&self) -> Option<&CommandKind> {
         self.command.get().map(AsRef::as_ref)
     }
 
-    /// One header as text.
+    /// Returns a header as text.
     pub(crate) fn header(&self, name: HeaderName) -> Option<&str> {
         self.head.headers.get(name).and_then(|value| value.to_str().ok())
     }
@@ -105,19 +112,19 @@ impl Incoming {
         &self.head.headers
     }
 
-    /// Whether it only reads, where an endpoint is read and written.
+    /// Returns whether the method is GET or HEAD.
     pub(crate) fn is_read(&self) -> bool {
         matches!(self.head.method, Method::GET | Method::HEAD)
     }
 
-    /// The parameters of the query string.
+    /// Returns the query parameters.
     pub(crate) fn query(&self) -> Result<&BTreeMap<String, String>, Failure> {
         let read = || form::parse(self.head.uri.query().unwrap_or_default());
         let query = self.query.get_or_init(read).as_ref();
         query.map_err(|error| Failure::bad_request(format!("Malformed query string: {error}")))
     }
 
-    /// The whole body.
+    /// Reads the whole body, within the size and time limits.
     pub(crate) async fn bytes(&mut self) -> Result<Bytes, Failure> {
         let mut body = match std::mem::replace(&mut self.body, Content::Late) {
             Content::Unread(body) => body.into_inner(),
@@ -145,15 +152,15 @@ impl Incoming {
         }
     }
 
-    /// The length that the client says the body has. One that waits for `100 Continue` is told
-    /// off by it before it sends anything.
+    /// Returns the `Content-Length`. It lets a client that waits for `100 Continue` be rejected
+    /// before it sends the body.
     fn announced_bytes(&self) -> Option<usize> {
         self.header(CONTENT_LENGTH)?.parse().ok()
     }
 
-    /// Reads what is left of the body and throws it away: a client that still writes would
-    /// otherwise see a reset connection instead of the answer. A client that waits for a
-    /// `100 Continue` sends nothing, so nothing is asked of it.
+    /// Drains the rest of the body. Otherwise a client that is still writing would see a connection
+    /// reset instead of the response. A client that waits for `100 Continue` sends nothing and is
+    /// skipped.
     pub(crate) async fn discard(mut self) {
         let Content::Unread(body) = &mut self.body else { return };
         let body = body.get_mut();
@@ -170,7 +177,7 @@ impl Incoming {
                 }
             }
         };
-        // Over time the connection is simply closed with the answer.
+        // On timeout, the connection closes after the response.
         let _ = tokio::time::timeout(DISCARD_TIME_MAX, drain).await;
     }
 }
@@ -179,7 +186,7 @@ async fn collect(body: &mut Body, bytes_max: usize) -> Result<Bytes, Failure> {
     let mut collected: Vec<u8> = Vec::new();
     let mut only: Option<Bytes> = None;
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| Failure::bad_request("The request body broke off"))?;
+        let frame = frame.map_err(|_| Failure::bad_request("The request body is incomplete"))?;
         let Ok(data) = frame.into_data() else { continue };
         if collected.len() + only.as_ref().map_or(0, Bytes::len) + data.len() > bytes_max {
             return Err(too_large());

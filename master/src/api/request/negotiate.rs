@@ -1,12 +1,11 @@
-//! What a master answers where the content types of a request do not fit. Which one does is for
-//! `edge::media` to know. Next: `operator.rs`.
+//! Maps the content negotiation failures of `edge::media` to API errors.
 
 use edge::media::{self, Media, Untyped};
 use http::HeaderMap;
 
 use super::error::Failure;
 
-/// The type of a request body.
+/// Returns the media type of the request body.
 pub(crate) fn of_request(headers: &HeaderMap) -> Result<Media, Failure> {
     media::of_request(headers).map_err(|untyped| match untyped {
         Untyped::Missing => Failure::bad_request("Expecting 'Content-Type' to be present"),
@@ -14,7 +13,7 @@ pub(crate) fn of_request(headers: &HeaderMap) -> Result<Media, Failure> {
     })
 }
 
-/// The type of the answer.
+/// Returns the media type for the response.
 pub(crate) fn of_response(headers: &HeaderMap) -> Result<Media, Failure> {
     media::of_response(headers).ok_or(Failure::NotAcceptable)
 }

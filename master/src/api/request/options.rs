@@ -1,6 +1,5 @@
-//! What a client asks about a mutating call beside the call itself: when to be answered, under
-//! which key, on which version, or only for the sake of knowing (contract, extensions). Must not
-//! know what the call does. Next: `permit.rs`.
+//! The options of a mutating call: when to respond, the idempotency key, the version precondition
+//! and dry run. See docs/http-api.md.
 
 use std::time::Duration;
 
@@ -12,39 +11,39 @@ use super::Incoming;
 use super::error::Failure;
 use crate::state::operations::idempotency::IdempotencyKey;
 
-/// Name of a call, chosen by its caller.
+/// The header with the caller's idempotency key.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// How long `?wait=checkpointed` waits when the client does not say.
+/// The default timeout of `?wait=checkpointed`.
 const WAIT_DEFAULT: Duration = Duration::from_secs(5);
-/// How long it waits at most.
+/// The maximum timeout of `?wait=checkpointed`.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// When the client wants its answer.
+/// The point at which a call returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wait {
-    /// When a quorum has it and it is applied.
+    /// Once it is committed and applied.
     Committed,
-    /// When the agent has it on its disk.
+    /// Once the agent has checkpointed it.
     Checkpointed { timeout: Duration },
 }
 
 impl Wait {
-    /// For the agent's disk, within the limit.
+    /// Waits for the agent's checkpoint, with the timeout capped at `WAIT_MAX`.
     pub(crate) fn checkpointed(timeout: Duration) -> Self {
         Self::Checkpointed { timeout: timeout.min(WAIT_MAX) }
     }
 }
 
-/// Whether the call is to be carried out.
+/// Whether a call is executed or only checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Earnest {
-    /// It is.
+    /// Execute the call.
     Real,
-    /// The client only wants to know what would come of it.
+    /// Report the outcome without changing anything.
     DryRun,
 }
 
-/// Everything that goes with a mutating call.
+/// The options of a mutating call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Options {
     pub(crate) wait: Wait,
@@ -54,18 +53,18 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Those of a call that is about no single agent.
+    /// Parses the options of a cluster-wide call, which cannot have `If-Match`.
     pub(crate) fn of_cluster(incoming: &Incoming) -> Result<Self, Failure> {
         let options = Self::of(incoming)?;
         match options.if_version {
             None => Ok(options),
             Some(_) => {
-                Err(Failure::bad_request("If-Match is about an agent, and this call is about none"))
+                Err(Failure::bad_request("If-Match applies only to calls on an agent; remove it"))
             }
         }
     }
 
-    /// What the headers and the query say.
+    /// Parses the options from the headers and the query.
     pub(crate) fn of(incoming: &Incoming) -> Result<Self, Failure> {
         let query = incoming.query()?;
         let timeout = match query.get("timeout") {
@@ -87,7 +86,7 @@ impl Options {
         Ok(Self { wait, earnest, key, if_version })
     }
 
-    /// A key as its caller wrote it.
+    /// Parses an idempotency key.
     pub(crate) fn key(text: &str) -> Result<IdempotencyKey, Failure> {
         IdempotencyKey::parse(text).map_err(|error| malformed(&error))
     }
@@ -101,19 +100,19 @@ fn malformed(error: &impl std::fmt::Display) -> Failure {
     Failure::bad_request(format!("Malformed header {IDEMPOTENCY_KEY}: {error}"))
 }
 
-/// The value of a header that may stand there once.
+/// Returns the value of a header that may appear at most once.
 fn single<'a>(incoming: &'a Incoming, name: &HeaderName) -> Result<Option<&'a str>, Failure> {
     let mut values = incoming.headers().get_all(name).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
-        return Err(Failure::bad_request(format!("The header {name} stands there twice")));
+        return Err(Failure::bad_request(format!("The header {name} appears more than once")));
     }
     let text = std::str::from_utf8(value.as_bytes())
         .map_err(|_| Failure::bad_request(format!("The header {name} is not UTF-8")))?;
     Ok(Some(text))
 }
 
-/// A version as `ETag` gives it, or as a bare number; `*` is any.
+/// Parses an `If-Match` value: an `ETag` or a bare number. `*` matches any version.
 fn version(text: &str) -> Result<Option<u64>, Failure> {
     let text = text.trim();
     if text == "*" {

@@ -1,7 +1,8 @@
-//! What a master that does not lead says: 307 with the leader's address, or 503 while nobody is
-//! known to lead; and the short hold of mutating calls during a change of leader. A read is held
-//! only while a leadership is handed over by plan: then it waits for the next leader's barrier, as
-//! any read waits for one. Must not know what a call asks. Next: `server.rs`.
+//! Locates the leader, so that a follower can respond with 307 and its address, or 503 if there is
+//! none.
+//!
+//! Mutating calls wait briefly during a leader change. Reads wait only during a planned leadership
+//! transfer.
 
 use std::time::Duration;
 
@@ -15,21 +16,21 @@ use crate::leader::Leadership;
 
 /// How long a mutating call waits for a leader.
 pub(crate) const HOLD_MAX: Duration = Duration::from_secs(1);
-/// How many of them may wait at a time.
+/// The maximum number of calls waiting for a leader.
 const HELD_MAX: usize = 1024;
 
-/// Where a request belongs.
+/// The location of the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// Here: this master leads.
+    /// This master leads, in the given term.
     Here(Term),
-    /// At the master with this address.
+    /// The master at this address leads.
     Elsewhere(String),
-    /// Nobody is known to lead.
+    /// No leader is known.
     Nowhere,
 }
 
-/// Watches who leads.
+/// Watches leadership and limits the calls that wait for a leader.
 pub(crate) struct Gate {
     leadership: watch::Receiver<Leadership>,
     held: Semaphore,
@@ -40,13 +41,13 @@ impl Gate {
         Self { leadership, held: Semaphore::new(HELD_MAX) }
     }
 
-    /// Where a request belongs at this moment.
+    /// Returns the current location of the leader.
     pub(crate) fn standing(&self) -> Standing {
         standing(&self.leadership.borrow())
     }
 
-    /// Where a read belongs that this master could not answer in `failed`, or that finds nobody
-    /// leading. It waits only for a `handover` that ends in a moment, and never longer.
+    /// Locates the leader for a read, ignoring this master's own term `failed`. If there is none,
+    /// waits only during a leadership transfer, until its `handover` deadline.
     pub(crate) async fn settled(
         &self,
         failed: Option<Term>,
@@ -64,18 +65,19 @@ impl Gate {
         }
     }
 
-    /// Waits until this master does not lead in the term that it leads in now.
+    /// Waits until the leadership differs from the current one.
     pub(crate) async fn lost(&self) {
         let mut leadership = self.leadership.clone();
         let now = leadership.borrow_and_update().clone();
-        // The process ends where nobody publishes any more.
+        // The sender is dropped only at shutdown.
         let _ = leadership.wait_for(|later| *later != now).await;
     }
 
-    /// Waits until somebody leads who is not this master in `failed`, at most until `deadline`.
+    /// Waits until `deadline` for a leader other than this master in term `failed`.
     ///
     /// # Errors
-    /// When too many calls wait already.
+    ///
+    /// Fails if too many calls are already waiting.
     pub(crate) async fn hold(
         &self,
         failed: Option<Term>,
@@ -96,7 +98,7 @@ impl Gate {
         Ok(match tokio::time::timeout_at(deadline, settled).await {
             Ok(Ok(now)) => standing(&now),
             Err(_) => Standing::Nowhere,
-            // This master is shutting down: nothing changes any more.
+            // This master is shutting down, so leadership will not change again.
             Ok(Err(_)) => match self.standing() {
                 Standing::Here(_) => Standing::Nowhere,
                 last => last,
@@ -113,8 +115,8 @@ fn standing(leadership: &Leadership) -> Standing {
     }
 }
 
-/// The address of the same request at the leader, without a scheme: the client keeps its own.
-/// The path always names the process, as Mesos' does.
+/// Returns the URL of the same request on the leader. It has no scheme, so the client keeps its
+/// own, and always starts with `/master`, as in Mesos.
 pub(crate) fn location(advertise: &str, uri: &Uri) -> String {
     let path = uri.path();
     let rest = path

@@ -1,6 +1,5 @@
-//! Which endpoint a path means: by longest prefix, with and without `/master`, as Mesos' own
-//! HTTP library does it; exact extension routes win over a prefix. Pure. Must not know how an
-//! endpoint answers. Next: `negotiate.rs`.
+//! Maps a path to an endpoint by longest prefix, with or without `/master`, as libprocess does.
+//! Exact extension routes take precedence.
 
 use std::borrow::Cow;
 
@@ -62,7 +61,7 @@ pub(crate) enum Route {
     AuditCheck,
 }
 
-/// The unversioned mutating endpoints (spec §6.1).
+/// The unversioned mutating endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LegacyCall {
     Reserve,
@@ -71,7 +70,7 @@ pub(crate) enum LegacyCall {
     DestroyVolumes,
 }
 
-/// Changes of the members of the cluster.
+/// The membership change endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MemberCall {
     Add,
@@ -81,12 +80,12 @@ pub(crate) enum MemberCall {
     TransferLeader,
 }
 
-/// Which masters answer.
+/// The masters that serve a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// Each one, of itself.
+    /// Every master serves it locally.
     Anywhere,
-    /// The leader; others redirect to it.
+    /// Only the leader serves it; followers redirect.
     Leader,
 }
 
@@ -148,7 +147,7 @@ const EXACT: &[(&str, Route)] = &[
     ("api/v1/audit/verify", Route::AuditCheck),
 ];
 
-/// The endpoint that `path` means, if any.
+/// Returns the endpoint for `path`, if any.
 pub(crate) fn resolve(path: &str) -> Option<Route> {
     let mut segments: Vec<Cow<'_, str>> = path
         .split('/')
@@ -160,7 +159,7 @@ pub(crate) fn resolve(path: &str) -> Option<Route> {
     }
     let segments: Vec<&str> = segments.iter().map(AsRef::as_ref).collect();
     let path = segments.join("/");
-    // One look at the whole text; a slash inside of a segment parts nothing.
+    // Compare the joined path and the segment count: an escaped slash is not a separator.
     let is =
         |known: &str, path: &str, count: usize| known == path && known.split('/').count() == count;
     if let Some((_, route)) = EXACT.iter().find(|(exact, _)| is(exact, &path, segments.len())) {
@@ -192,7 +191,7 @@ pub(crate) fn resolve(path: &str) -> Option<Route> {
 }
 
 impl Route {
-    /// The realm whose credentials are asked for; none for open endpoints.
+    /// Returns the authentication realm, or `None` for open endpoints.
     pub(crate) fn realm(&self) -> Option<Realm> {
         match self {
             Self::Health | Self::Ready | Self::Version | Self::Redirect => None,
@@ -241,7 +240,7 @@ impl Route {
         }
     }
 
-    /// Which masters answer.
+    /// Returns which masters serve this route.
     pub(crate) fn reach(&self) -> Reach {
         match self {
             Self::Health
@@ -293,7 +292,7 @@ impl Route {
         }
     }
 
-    /// Whether what is offered is part of the answer.
+    /// Returns whether the response includes offers.
     pub(crate) const fn shows_offers(&self) -> bool {
         matches!(
             self,
@@ -301,7 +300,7 @@ impl Route {
         )
     }
 
-    /// The methods it takes; empty means all.
+    /// Returns the allowed methods. An empty list allows all.
     pub(crate) fn methods(&self) -> &'static [Method] {
         const READ: &[Method] = &[Method::GET, Method::HEAD];
         match self {
@@ -348,7 +347,7 @@ impl Route {
             Self::Quota => &[Method::GET, Method::HEAD, Method::POST, Method::DELETE],
             Self::Weights => &[Method::GET, Method::HEAD, Method::PUT],
             Self::Acls => &[Method::GET, Method::HEAD, Method::PUT, Method::POST],
-            // Mesos takes every method here.
+            // Mesos accepts every method here.
             Self::Redirect | Self::Logging => &[],
         }
     }

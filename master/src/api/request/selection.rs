@@ -1,6 +1,5 @@
-//! What of a list is asked for: by fields of its entries, by labels, and a page at a time (docs,
-//! Calls). The entries of a list have an order that does not change, so that a page goes on where
-//! the one before it ended, whatever came or went meanwhile. Next: `inventory.rs`.
+//! Filters and paginates lists by field, by label and by cursor. Entries have stable sort keys, so
+//! a page continues where the previous one ended even if entries were added or removed.
 
 use std::collections::BTreeMap;
 
@@ -17,34 +16,33 @@ use super::Incoming;
 use super::error::Failure;
 use crate::api::unversioned::read;
 
-/// Parameters that are no fields: they are about the answer as a whole.
+/// Query parameters that are not field filters.
 const GENERAL: [&str; 4] = ["limit", "after", "consistency", "jsonp"];
-/// The parameter of lists whose entries have labels.
+/// The query parameter that filters by label.
 pub(crate) const LABEL: &str = "label";
 
-/// What of a list is asked for.
+/// The filters and page of a list request.
 pub(crate) struct Selection {
-    /// Fields and the texts that they must have.
+    /// The required value of each filtered field.
     fields: BTreeMap<String, String>,
-    /// Keys that must be there, with their values where those are given.
+    /// The required label keys, each with an optional value.
     labels: Vec<(String, Option<String>)>,
     limit: usize,
     after: Option<Place>,
 }
 
-/// Where an entry stands in its list: in the order of these texts, one after the other. The first
-/// one has no blank.
+/// The sort key of an entry, compared lexicographically. The first string contains no space.
 pub(crate) type Place = [String; 2];
 
 impl Selection {
-    /// What the query says. A field that the entries do not have is a mistake: the list would
-    /// seem to be empty, or complete.
+    /// Parses the query. An unknown field is an error, since the result would look empty or
+    /// unfiltered.
     pub(crate) fn of(incoming: &Incoming, known: &[&str]) -> Result<Self, Failure> {
         let mut fields = incoming.query()?.clone();
         fields.retain(|name, _| !GENERAL.contains(&name.as_str()));
         if let Some(name) = fields.keys().find(|name| !known.contains(&name.as_str())) {
             let known = known.join("', '");
-            let text = format!("'{name}' is nothing to select by; there are '{known}'");
+            let text = format!("Cannot filter by '{name}'; the fields are '{known}'");
             return Err(Failure::bad_request(text));
         }
         let query = incoming.query()?;
@@ -63,7 +61,9 @@ impl Selection {
             None => None,
             Some(Some((first, second))) => Some([first.to_owned(), second.to_owned()]),
             Some(None) => {
-                return Err(Failure::bad_request("Expecting 'after' as the page before gave it"));
+                return Err(Failure::bad_request(
+                    "Expecting 'after' from the previous Link header",
+                ));
             }
         };
         let labels = fields.remove(LABEL).unwrap_or_default();
@@ -79,12 +79,12 @@ impl Selection {
         Ok(Self { labels, fields, limit, after })
     }
 
-    /// The text that a field must have, for lists that look at it before they make an entry.
+    /// Removes and returns a field filter, for lists that apply it before building entries.
     pub(crate) fn take(&mut self, name: &str) -> Option<String> {
         self.fields.remove(name)
     }
 
-    /// Whether all labels are there.
+    /// Returns whether all required labels are present.
     pub(crate) fn allows(&self, labels: &[Label]) -> bool {
         self.labels.iter().all(|(key, value)| {
             labels.iter().any(|label| {
@@ -94,8 +94,8 @@ impl Selection {
         })
     }
 
-    /// The page, out of entries in the order of their places. Where there is more, `Link` says
-    /// how to get it (RFC 8288).
+    /// Responds with one page of `entries`, which must be sorted by key. If there are more, a
+    /// `Link` header points to the next page (RFC 8288).
     pub(crate) fn answer<T: Serialize>(
         &self,
         incoming: &Incoming,
@@ -131,14 +131,15 @@ impl Selection {
     }
 }
 
-/// Each selecting label is compared with every reservation, and none has more labels than this.
+/// Returns the error for too many label filters. Each is compared with every reservation, and none
+/// has more labels than the limit.
 pub(crate) fn too_many_labels(found: usize) -> Failure {
     Failure::bad_request(format!(
         "Found {found} labels to select by; the limit is {LABELS_MAX}. Name fewer labels"
     ))
 }
 
-/// Where the page behind this place is.
+/// Builds the `Link` value for the page after `last`.
 fn next(incoming: &Incoming, last: &Place) -> Result<String, Failure> {
     let mut next = format!("<{}?after={}", incoming.head.uri.path(), escape(&last.join(" ")));
     for (name, value) in incoming.query()?.iter().filter(|(name, _)| *name != "after") {
@@ -148,7 +149,7 @@ fn next(incoming: &Incoming, last: &Place) -> Result<String, Failure> {
     Ok(next)
 }
 
-/// A text as part of a query.
+/// Percent-encodes a query component.
 fn escape(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
     let letters = text.bytes().map(|byte| match is_plain(byte) {

@@ -1,6 +1,6 @@
-//! How old a stale answer may be: `Holdfast-Applied-Index` names the last entry in the state that
-//! was read, and `Holdfast-Age-Ms` how long ago this master last knew that it missed nothing. A
-//! master that has heard of no leader since its start knows no age. Next: `server.rs`.
+//! The headers of a stale read. `Holdfast-Applied-Index` is the last entry in the state that was
+//! read. `Holdfast-Age-Ms` is the time since this master last knew it was up to date, and is absent
+//! if it has seen no leader since it started.
 
 use axum::response::Response;
 use http::{HeaderName, HeaderValue};
@@ -12,7 +12,7 @@ use crate::leader::Consistency;
 const APPLIED_INDEX: HeaderName = HeaderName::from_static("holdfast-applied-index");
 const AGE_MS: HeaderName = HeaderName::from_static("holdfast-age-ms");
 
-/// Puts the headers on a stale answer; a linearizable one is of no age.
+/// Adds the headers to a stale response. A linearizable one gets none.
 pub(crate) fn mark(app: &App, asked: Consistency, applied: LogIndex, response: &mut Response) {
     if asked == Consistency::Linearizable {
         return;

@@ -1,6 +1,6 @@
-//! ACCEPT: each operation is converted, checked by itself and authorised, in order; what fails
-//! goes on as refused, so that its framework hears why (spec §2.1 to §2.3). Whether the offers
-//! are valid and what they hold is for the leader and the state to judge.
+//! ACCEPT: converts, validates and authorizes each operation in order. A failed operation is passed
+//! on as rejected, so that the framework receives the reason. The leader and the state machine
+//! check the offers and their resources. See docs/reference/operations.md.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use crate::state::command::accept::{LaunchedTask, Step, TaskRefusal};
 use crate::state::command::level;
 use crate::state::reservations::safeguards::{VolumeName, name_of};
 
-/// What an ACCEPT asks of the leader.
+/// Converts an ACCEPT into a request for the leader.
 pub(super) async fn ask(
     app: &App,
     incoming: &Incoming,
@@ -40,9 +40,9 @@ pub(super) async fn ask(
 ) -> Result<Ask, Failure> {
     let offer_ids = parts::offer_ids(&accept.offer_ids);
     let refuse = parts::refuse(accept.filters.as_ref());
-    // The leader has applied everything that it has answered.
+    // A stale read suffices: the leader applies every write before it responds.
     let state = app.view(incoming, Consistency::Stale).await?.state;
-    // A framework that is not known is told so by the leader, whatever it asks for.
+    // The leader rejects an unknown framework regardless of the operations.
     let Some(framework) = state.framework(framework_id) else {
         return Ok(Ask::Accept { offer_ids, steps: Vec::new(), refuse });
     };
@@ -62,22 +62,22 @@ pub(super) async fn ask(
     Ok(Ask::Accept { offer_ids, steps, refuse })
 }
 
-/// Whose resources are used, in which role.
+/// The agent and role of the accepted offers.
 struct Ground {
     agent_id: AgentId,
     role: Role,
-    /// Whether there is such an offer at all. Without one everything is refused: the leader will
-    /// answer that the offers are invalid, unless one was made just now under a guessed id, which
-    /// must not carry what nobody has checked.
+    /// Whether such an offer exists. If not, every operation is rejected. The leader normally
+    /// reports the offers as invalid, but an offer made just now under a guessed id must not carry
+    /// unchecked operations.
     is_known: bool,
 }
 
-/// Why everything of an ACCEPT without an offer is refused.
+/// The reason given for every operation of an ACCEPT without a known offer.
 const UNKNOWN_OFFERS: &str = "the offers were not outstanding";
 
 impl Ground {
-    /// That of the first offer which is the framework's own. If the others are of another agent
-    /// or role the leader refuses the whole.
+    /// Takes the target from the framework's first own offer. The leader rejects the call if the
+    /// others have a different agent or role.
     fn of(framework_id: &FrameworkId, offers: &[Option<Offer>]) -> Self {
         let own = offers.iter().flatten().find(|offer| offer.framework_id == *framework_id);
         match own {
@@ -93,7 +93,7 @@ impl Ground {
     }
 }
 
-/// Judges the operations of one ACCEPT, in order.
+/// Validates the operations of one ACCEPT, in order.
 struct Judge<'a> {
     authorizer: &'a Authorizer,
     /// `--root-submissions`.
@@ -102,13 +102,13 @@ struct Judge<'a> {
     info: Arc<FrameworkInfo>,
     state: Arc<Frozen>,
     under: Ground,
-    /// Volumes that earlier operations make: their creator is on no record yet.
+    /// Volumes created by earlier operations of this call, which are not in the state yet.
     created: BTreeMap<VolumeName, Resource>,
 }
 
 impl Judge<'_> {
-    /// The step that an operation comes to; none when it has nothing in it. Names of the wrong
-    /// form spoil the call: an answer could not name what it is about.
+    /// Converts an operation into a step, or `None` if it launches nothing. A malformed id fails
+    /// the whole call, since a status update could not refer to it.
     fn step(&mut self, wire: offer::Operation) -> Result<Option<Step>, InvalidWire> {
         let own_id = convert::operation::id_from_wire(&wire)?;
         match wire.r#type.and_then(|kind| Type::try_from(kind).ok()) {
@@ -148,7 +148,7 @@ impl Judge<'_> {
         validate::framework_operation(&operation, &caller).map_err(|error| error.to_string())?;
         let has_ttl = lease::is_asked_by(&operation).map_err(|error| error.to_string())?;
         if has_ttl && self.state.level() < level::TENURE {
-            return Err("not all masters know times to live yet".to_owned());
+            return Err("not all masters support leases yet".to_owned());
         }
         self.authorizer
             .operation(self.info.principal.as_ref(), &operation, |volume| self.creator(volume))
@@ -164,7 +164,7 @@ impl Judge<'_> {
         Ok(operation)
     }
 
-    /// Who created the volume that one in a request means.
+    /// Returns the creator of the volume that a request refers to.
     fn creator(&self, volume: &Resource) -> Option<Option<Principal>> {
         let (role, id) = (volume.reservation_role()?, volume.volume_id()?);
         let agent = self.state.agent(&self.under.agent_id);
@@ -200,7 +200,7 @@ impl Judge<'_> {
         Ok(Some(Step::Launch { tasks: tasks.collect() }))
     }
 
-    /// Authorisation comes before the rules (spec §2.3, 6).
+    /// Checks one task. Authorization comes before validation, as in Mesos.
     fn task(&self, asked: &AskedTask) -> Option<TaskRefusal> {
         if !self.under.is_known {
             let (reason, message) = (StatusReason::TaskInvalid, UNKNOWN_OFFERS.to_owned());
@@ -253,7 +253,8 @@ impl Judge<'_> {
             Some(executor) => {
                 Ok(Some(Step::LaunchGroup { executor, tasks: tasks_of(asked), refused }))
             }
-            // An executor that has no name cannot be told of: its tasks are refused one by one.
+            // Without a valid executor id the group cannot be represented, so reject each task
+            // separately.
             None => {
                 let unnamed = || invalid("Executor has an invalid ID".to_owned());
                 let refusal = refused.unwrap_or_else(unnamed);
@@ -287,7 +288,7 @@ impl Judge<'_> {
     }
 }
 
-/// What Mesos says of resources that are none, and of everything else its own words.
+/// Formats a conversion error, with Mesos' prefix for invalid resources.
 fn malformed(error: &InvalidWire) -> String {
     match error {
         InvalidWire::Element { .. } | InvalidWire::Resource { .. } => {
@@ -297,13 +298,14 @@ fn malformed(error: &InvalidWire) -> String {
     }
 }
 
-/// A launch has the names of its tasks, and so none of its own (spec §2.3, 3).
+/// Returns the error for a launch that has an operation id. Launches are identified by their task
+/// ids.
 fn refusal_of_id(reason: StatusReason) -> TaskRefusal {
     let message = "The 'id' field was set in an operation that launches tasks".to_owned();
     TaskRefusal { reason, message }
 }
 
-/// All tasks of an operation of which not even the resources can be read.
+/// Rejects all tasks of an operation whose resources cannot be decoded.
 fn all_refused(
     tasks: Vec<proto::mesos::v1::TaskInfo>,
     refusal: &TaskRefusal,

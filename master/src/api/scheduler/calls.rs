@@ -1,5 +1,5 @@
-//! Every call but SUBSCRIBE as what it asks of the leader. Whoever is answered 202 only knows
-//! that the call was understood: what came of it is told on the stream. Next: `accept.rs`.
+//! Converts every call except SUBSCRIBE into a request for the leader. A 202 means only that the
+//! call is valid; its result arrives on the event stream.
 
 use axum::response::Response;
 use http::StatusCode;
@@ -18,7 +18,7 @@ use crate::api::request::Incoming;
 use crate::api::request::error::Failure;
 use crate::leader::types::scheduler::{Ask, SchedulerCall, SchedulerRefusal};
 
-/// A call that is answered as soon as it is understood.
+/// Validates a call, passes it to the leader and returns 202.
 pub(super) async fn queue(
     app: &App,
     incoming: &Incoming,
@@ -36,8 +36,8 @@ pub(super) async fn queue(
     Ok(empty(StatusCode::ACCEPTED))
 }
 
-/// UPDATE_FRAMEWORK, which is answered when it is done. Whose call it is comes first: rules and
-/// rights are for the framework itself to hear about.
+/// Handles UPDATE_FRAMEWORK and responds once it is applied. The caller's identity is checked
+/// first, so that only the framework itself sees validation and authorization errors.
 pub(super) async fn update(
     app: &App,
     incoming: &Incoming,
@@ -59,7 +59,7 @@ pub(super) async fn update(
     Ok(empty(StatusCode::OK))
 }
 
-/// Hands on what is asked; the leader checks whose call it is, and which stream it belongs to.
+/// Sends a request to the leader, which checks the principal and the stream id.
 pub(super) async fn ask(
     app: &App,
     incoming: &Incoming,
@@ -69,7 +69,7 @@ pub(super) async fn ask(
     let stream_id = incoming.header(STREAM_ID).map(StreamId::parse);
     let call = SchedulerCall {
         framework_id: framework_id(call)?,
-        // A text that no stream can have as its id is that of another stream.
+        // Treat a malformed stream id as that of another stream.
         stream_id: stream_id.map(|parsed| parsed.unwrap_or_else(|_| nobodys_stream())),
         principal: incoming.principal.clone(),
         source: incoming.source.clone(),
@@ -82,13 +82,13 @@ fn nobodys_stream() -> StreamId {
     StreamId::parse("no stream").expect("a constant of the form of an id")
 }
 
-/// An id that no framework can have is unknown.
+/// Parses the framework id. A malformed one is reported as unknown.
 fn framework_id(call: &Call) -> Result<FrameworkId, Failure> {
     parts::framework_id(call)
         .ok_or_else(|| Failure::bad_request(SchedulerRefusal::UnknownFramework.to_string()))
 }
 
-/// Calls that need no look at the state. Their members are there: `form.rs` has checked it.
+/// Converts the calls that need no state. `decode.rs` has checked that their fields are present.
 fn plain(kind: Type, call: &mut Call) -> Result<Ask, InvalidWire> {
     Ok(match kind {
         Type::Teardown => Ask::Teardown,
@@ -166,7 +166,7 @@ fn answer_inverse(ids: &[v1::OfferId], is_accepted: bool, filters: Option<&v1::F
     Ask::AnswerInverse { offer_ids, is_accepted, refuse }
 }
 
-/// A call that names what is no role is taken and does nothing (spec §4.4).
+/// Builds REVIVE or SUPPRESS. A call with an invalid role is accepted and has no effect.
 fn of_roles(
     texts: Option<Vec<String>>,
     ask: impl FnOnce(std::collections::BTreeSet<resources::types::role::Role>) -> Ask,

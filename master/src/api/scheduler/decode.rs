@@ -1,5 +1,4 @@
-//! A scheduler's call as a whole (spec §4.1, 5 to 7): its bytes, its type, and the member that
-//! its type names. Must not know any framework. Next: `framework.rs`.
+//! Decodes a scheduler call and checks that it has the fields that its type requires.
 
 use edge::media::Media;
 use proto::mesos::v1;
@@ -40,7 +39,7 @@ fn expect(is_there: bool, member: &str) -> Result<(), Failure> {
     }
 }
 
-/// Checks the call as a whole.
+/// Validates the structure of a call.
 pub(super) fn check(
     kind: Type,
     call: &Call,
@@ -101,7 +100,7 @@ fn check_subscribe(call: &Call, authenticated: Option<&Principal>) -> Result<(),
     }
 }
 
-/// The id stands in two places of a call, or in neither. The empty one is none.
+/// Checks that the call and its `FrameworkInfo` have the same id. An empty id counts as absent.
 fn same_id(call: &Call, info: Option<&v1::FrameworkInfo>, member: &str) -> Result<(), Failure> {
     let text = |id: Option<&v1::FrameworkId>| id.map(|id| id.value.clone()).unwrap_or_default();
     let (outer, inner) =

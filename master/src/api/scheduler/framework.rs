@@ -1,6 +1,5 @@
-//! What a framework says of itself when it subscribes or changes: the rules of spec §4.2 and
-//! who may have which role. Whether the id is known and whose it is the leader knows.
-//! Next: `subscribe.rs`.
+//! Validates a framework's description in SUBSCRIBE and UPDATE_FRAMEWORK, and authorizes its roles.
+//! The leader checks the framework id and its owner.
 
 use prost::Message as _;
 use proto::convert;
@@ -15,20 +14,20 @@ use crate::api::App;
 use crate::leader::types::constraints::offer_constraints;
 use crate::state::command::Subscription;
 
-/// What SUBSCRIBE and UPDATE_FRAMEWORK carry alike.
+/// The fields common to SUBSCRIBE and UPDATE_FRAMEWORK.
 pub(super) struct Described {
     pub(super) info: v1::FrameworkInfo,
     pub(super) suppressed_roles: Vec<String>,
     pub(super) offer_constraints: Option<OfferConstraints>,
 }
 
-/// Whether what the framework leaves unset is taken from its authentication.
+/// Whether an unset principal defaults to the authenticated one.
 pub(super) enum Fill<'a> {
     Principal(Option<&'a Principal>),
     Nothing,
 }
 
-/// The subscription of the domain, or the first rule that is broken, as a sentence.
+/// Validates the description. Returns the subscription, or the message of the first violated rule.
 pub(super) fn subscription(
     app: &App,
     described: Described,
@@ -62,7 +61,7 @@ pub(super) fn subscription(
     Ok(Subscription { info, suppressed, constraints })
 }
 
-/// Whether the framework may have its roles.
+/// Checks that the framework may subscribe to its roles.
 pub(super) fn permitted(
     app: &App,
     subscription: &Subscription,

@@ -1,8 +1,11 @@
-//! `POST /api/v1/scheduler`: the checks of spec §4.1 in their order as far as they need no
-//! session, then a stream or a call to the leader, which checks the rest. Must not know what a
-//! call leads to. Reading order: this file, `form.rs` (the call as a whole), `framework.rs` (what
-//! a framework says of itself), `patterns.rs`, `subscribe.rs`, `encode.rs` (events), `calls.rs`,
-//! `accept.rs`.
+//! The Mesos v1 scheduler API, `POST /api/v1/scheduler`. It runs the checks that need no session,
+//! in Mesos' order, and passes the call to the leader, which runs the rest. See
+//! docs/reference/scheduler-api.md.
+//!
+//! - `decode.rs`: decodes and validates a call
+//! - `framework.rs`, `patterns.rs`: validate `FrameworkInfo` and offer constraints
+//! - `subscribe.rs`, `encode/`: the event stream
+//! - `calls.rs`, `accept.rs`: all other calls
 
 mod accept;
 mod calls;
@@ -24,10 +27,10 @@ use super::request::{Incoming, negotiate};
 use super::write::execute;
 use crate::leader::types::scheduler::SchedulerRefusal;
 
-/// Names the stream that a call belongs to.
+/// The header that identifies a call's subscription.
 const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
 
-/// Answers a call.
+/// Handles `POST /api/v1/scheduler`.
 pub(super) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
     admit(app, incoming).await?;
     if incoming.head.method != Method::POST {
@@ -67,8 +70,8 @@ pub(super) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response,
     }
 }
 
-/// Leadership comes before method and form. While nobody leads a call waits a moment, and only
-/// for that its body is looked at first; a subscription never waits, and what is no call neither.
+/// Checks leadership before method and body. Without a leader, the body is decoded first to decide
+/// whether to wait briefly: SUBSCRIBE and malformed calls do not wait.
 async fn admit(app: &App, incoming: &mut Incoming) -> Result<(), Failure> {
     match app.gate.standing() {
         Standing::Here(_) => Ok(()),
@@ -80,7 +83,7 @@ async fn admit(app: &App, incoming: &mut Incoming) -> Result<(), Failure> {
     }
 }
 
-/// The one map from what the leader refuses to an answer.
+/// Maps an error from the leader to an API error.
 fn refused(app: &App, incoming: &Incoming, refusal: SchedulerRefusal) -> Failure {
     match refusal {
         SchedulerRefusal::NotSubscribed => Failure::Forbidden(refusal.to_string()),
@@ -95,7 +98,7 @@ fn refused(app: &App, incoming: &Incoming, refusal: SchedulerRefusal) -> Failure
     }
 }
 
-/// An answer without data, and so without a content type.
+/// Returns a response without a body or content type.
 fn empty(status: StatusCode) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;

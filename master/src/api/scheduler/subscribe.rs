@@ -1,6 +1,5 @@
-//! SUBSCRIBE: a stream of records, each in one chunk of its own, that ends cleanly. A client that
-//! goes away lets the stream's queue go, and so the leader learns of it. Must not know what the
-//! events mean. Next: `encode.rs`.
+//! Scheduler SUBSCRIBE: streams events, one record per chunk. A disconnect drops the stream's
+//! receiver, which notifies the leader.
 
 use axum::response::Response;
 use edge::media::Media;
@@ -45,14 +44,14 @@ pub(super) async fn open(
         }
         Err(reason) => Source::Refused(Some(Box::new(Notice::Error(reason)))),
     };
-    // The id of the leader is that of the cluster's record, which cannot change under a stream.
+    // A stale read suffices: the master id derives from the cluster id, which does not change.
     let view = app.view(incoming, Consistency::Stale).await?;
     let master = v1_messages::master(&view, &app.config).get_master.and_then(|get| get.master_info);
     let framing = Framing::of(incoming.head.version);
     Ok(respond(source, &stream_id, Encoder::new(media, master), framing))
 }
 
-/// What the leader is asked, or why the framework is not admitted, which its stream says.
+/// Builds the request for the leader, or the error to send on the stream.
 fn subscribing(
     app: &App,
     incoming: &Incoming,
@@ -80,10 +79,10 @@ fn subscribing(
     })
 }
 
-/// Where the events of a stream come from.
+/// The source of a stream's events.
 enum Source {
     Leader(mpsc::Receiver<SchedulerEvent>),
-    /// A framework that is not admitted hears one error, once.
+    /// A rejected framework receives a single ERROR event.
     Refused(Option<Box<Notice>>),
 }
 
@@ -101,7 +100,7 @@ fn respond(source: Source, stream_id: &StreamId, encoder: Encoder, framing: Fram
     let records = stream::unfold((source, encoder), |(mut source, mut encoder)| async move {
         loop {
             let event = source.next().await?;
-            // What is nothing for the wire is a word to the encoder.
+            // Some events only update the encoder and produce no record.
             if let Some(record) = encoder.record(event) {
                 return Some((record, (source, encoder)));
             }
@@ -116,7 +115,7 @@ fn respond(source: Source, stream_id: &StreamId, encoder: Encoder, framing: Fram
     response
 }
 
-/// A random UUID (version 4) in its text form.
+/// Returns a random version 4 UUID as a stream id.
 fn fresh_stream_id() -> StreamId {
     let mut bytes = ((u128::from(random()) << 64) | u128::from(random())).to_be_bytes();
     bytes[6] = (bytes[6] & 0x0f) | 0x40;

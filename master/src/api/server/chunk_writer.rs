@@ -1,9 +1,9 @@
-//! A way past the HTTP library for streams of records. Clients of Mesos need each record in a chunk
-//! of its own (`spec/clients.md` 1), and the library makes one chunk of whatever it is given: it
-//! would frame and copy each record for each reader, and keep the room of the largest for as long
-//! as the connection lasts. So such an answer brings its chunks along, and they go to the socket as
-//! they are, after the head and before the last chunk, which stay the library's like all else. Must
-//! not know what is told. Next: `server.rs`.
+//! Writes record streams directly to the socket, bypassing hyper's body encoder.
+//!
+//! Mesos clients need each record in its own HTTP chunk (see docs/compatibility.md). hyper makes
+//! one chunk per body frame, so it would frame and copy every record for every subscriber, and keep
+//! a buffer of the largest size for the life of the connection. These responses are therefore
+//! chunked in advance. hyper still writes the response head and the final chunk.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -22,16 +22,16 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 
-/// Bytes that are gathered for one write, and so wait for a slow reader; the last piece may go
-/// beyond.
+/// The maximum bytes collected for one write, and so buffered for a slow client. The last slice may
+/// exceed it.
 const GATHERED_BYTES_MAX: usize = 128 << 10;
 
-/// How the records of an answer stand apart on their way.
+/// The transport framing of a response's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Framing {
-    /// Each is a chunk.
+    /// Each record is one HTTP/1.1 chunk.
     Chunks,
-    /// Not at all: the protocol has no chunks.
+    /// No framing: the protocol has no chunks.
     Plain,
 }
 
@@ -40,7 +40,7 @@ impl Framing {
         if version == Version::HTTP_11 { Self::Chunks } else { Self::Plain }
     }
 
-    /// The pieces in which a record is sent.
+    /// Returns a record with its framing, as byte slices.
     pub(crate) fn around(self, record: Bytes) -> Vec<Bytes> {
         match self {
             Self::Chunks => vec![format!("{:x}\r\n", record.len()).into(), record, "\r\n".into()],
@@ -48,7 +48,7 @@ impl Framing {
         }
     }
 
-    /// An answer of records that are framed so, cut or joined in any way.
+    /// Builds a response from already framed records, which may be split or joined anywhere.
     pub(crate) fn answer(self, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
         let pieces = pieces.filter(|piece| std::future::ready(!piece.is_empty()));
         let mut answer = Response::new(Body::from_stream(pieces.map(Ok::<_, Infallible>)));
@@ -57,38 +57,39 @@ impl Framing {
     }
 }
 
-/// The way of one connection. Clones are the same.
+/// The direct write path of one connection. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Bypass(Arc<Mutex<Option<Box<Passing>>>>);
 
-/// An answer on that way.
+/// A response being written directly.
 struct Passing {
-    /// None after its end.
+    /// `None` once the body has ended.
     body: Option<BodyDataStream>,
     gathered: VecDeque<Bytes>,
-    /// Dropped with this: the library ends the answer then.
+    /// Dropping this makes hyper finish the response.
     _going_on: oneshot::Sender<Infallible>,
 }
 
 impl Bypass {
-    /// The connection as the library gets it.
+    /// Wraps the socket that is given to hyper.
     pub(super) fn beside<S>(&self, stream: S) -> Wire<S> {
         Wire { stream, bypass: self.clone() }
     }
 
-    /// The answer as the library gets it: without its chunks, if it has any, and never in one large
-    /// piece.
+    /// Returns the response to give to hyper. A chunked body is diverted to the socket, and a large
+    /// body is split.
     pub(super) fn divert(self, answer: Response) -> Response {
         if answer.extensions().get() != Some(&Framing::Chunks) {
             return cut(answer);
         }
         answer.map(|body| {
-            // The library asks for the body when it has the head, and sends that before it flushes.
+            // hyper polls the body after it has buffered the head, and writes the head before it
+            // flushes.
             let passing = async move {
                 let (going_on, end) = oneshot::channel();
                 let (body, gathered) = (Some(body.into_data_stream()), VecDeque::new());
                 *self.0.lock() = Some(Box::new(Passing { body, gathered, _going_on: going_on }));
-                // It flushes whenever the connection is woken.
+                // Wake the connection, which makes hyper flush.
                 tokio::task::yield_now().await;
                 let Err(_) = end.await;
                 None::<Result<Bytes, Infallible>>
@@ -98,7 +99,7 @@ impl Bypass {
     }
 }
 
-/// The same answer of a known length, in pieces that the library may copy.
+/// Splits a large body of known length, so that hyper copies only a bounded amount at a time.
 fn cut(mut answer: Response) -> Response {
     let is_large = |bytes: &u64| *bytes > GATHERED_BYTES_MAX as u64;
     let Some(bytes) = answer.body().size_hint().exact().filter(is_large) else { return answer };
@@ -112,7 +113,7 @@ fn cut(mut answer: Response) -> Response {
 }
 
 impl Passing {
-    /// Writes all that the body has by now. Gives whether that was its end.
+    /// Writes all data that is ready. Returns whether the body has ended.
     fn poll_pass<S: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
@@ -133,7 +134,7 @@ impl Passing {
         }
     }
 
-    /// Takes from the body while there is room. Gives whether that is all it has by now.
+    /// Buffers body data up to the limit. Returns whether no more is ready.
     fn gather(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let mut bytes: usize = self.gathered.iter().map(Bytes::len).sum();
         while let Some(body) = &mut self.body {
@@ -163,7 +164,7 @@ impl Passing {
     }
 }
 
-/// A connection that sends what passes the library whenever that has sent all of its own.
+/// A socket wrapper that writes the diverted body whenever hyper flushes.
 pub(crate) struct Wire<S> {
     stream: S,
     bypass: Bypass,
@@ -226,7 +227,7 @@ mod tests {
 
     const ASK: &str = "GET / HTTP/1.1\r\n\r\n";
 
-    /// The client's end of a connection that holds `room` bytes, and the server of it.
+    /// Returns the client end and the server task of a connection that buffers `capacity` bytes.
     fn connect(
         room: usize,
         answer: impl Fn(Framing) -> Response + Send + 'static,
@@ -241,7 +242,7 @@ mod tests {
         (client, tokio::spawn(serving))
     }
 
-    /// Two records in one piece, and after a while a third.
+    /// Returns a response with two records in one slice and a third later.
     fn three(framing: Framing) -> Response {
         let both = ["one", "and another"].map(|record| framing.around(record.into()).concat());
         let later = stream::once(tokio::task::yield_now())
@@ -300,7 +301,7 @@ mod tests {
             }))
         });
         client.write_all(ASK.as_bytes()).await.unwrap();
-        // A paused clock goes on when nothing else does.
+        // The paused clock advances only when all tasks are idle.
         let all_rest = std::time::Duration::from_secs(1);
         tokio::time::timeout(all_rest, std::future::pending::<()>()).await.unwrap_err();
         let bytes = taken.load(Ordering::Relaxed);

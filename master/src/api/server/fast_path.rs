@@ -1,8 +1,7 @@
-//! Which requests are answered beside the leader's loop instead of on the public threads: small
-//! mutating calls of `/api/v1`, by far the most frequent requests of a busy cluster. Each of them
-//! costs microseconds and waits for nothing but the log; everything else (reads, streams, large
-//! bodies, mistakes) is somebody else's. A wrong guess costs time and never changes an answer.
-//! Next: `operator.rs`.
+//! The fast path for small mutating `/api/v1` calls, the most frequent requests in a busy cluster.
+//! They take microseconds and wait only for the log, so they run on the leader's runtime. Reads,
+//! streams, large bodies and malformed calls use the general runtime. A misclassified request is
+//! slower but gets the same response.
 
 use axum::response::Response;
 use http::header::{CONTENT_LENGTH, EXPECT};
@@ -16,22 +15,22 @@ use crate::api::request::redirect::Standing;
 use crate::api::{App, operator};
 use crate::auth::Realm;
 
-/// The first bytes of a connection that are looked at.
+/// The number of bytes peeked from a new connection.
 pub(crate) const OPENING_BYTES: usize = 24;
-/// Larger bodies take time to read.
+/// Larger bodies take too long to read on the leader's runtime.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 const PATHS: [&str; 2] = ["/api/v1", "/master/api/v1"];
 
-/// Whether a connection begins like one of mutating calls.
+/// Returns whether a connection starts with `POST /api/v1`.
 pub(crate) fn is_opening(bytes: &[u8]) -> bool {
     let rest = bytes.strip_prefix(b"POST ");
     let after = |path: &str| rest.and_then(|rest| rest.strip_prefix(path.as_bytes()));
     PATHS.iter().filter_map(|path| after(path)).any(|rest| rest.starts_with(b" "))
 }
 
-/// Whether the head of a request allows that it is a small mutating call. One with a query asks
-/// for more than to be carried out.
+/// Returns whether the request head qualifies for the fast path. A query string disqualifies it,
+/// since it may ask for a dry run or a wait.
 pub(crate) fn may_be<B>(request: &Request<B>) -> bool {
     let length = request.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok());
     let is_small = length
@@ -45,8 +44,8 @@ pub(crate) fn may_be<B>(request: &Request<B>) -> bool {
         && !request.headers().contains_key(EXPECT)
 }
 
-/// The call, if it is one and this master leads. What it finds instead is kept for whoever
-/// answers.
+/// Returns the call if it is mutating and this master leads. Any other decoded call is stored in
+/// the request for the general path.
 pub(crate) async fn call(app: &App, incoming: &mut Incoming) -> Option<(Type, Box<Call>)> {
     if !matches!(app.gate.standing(), Standing::Here(_)) {
         return None;
@@ -59,8 +58,7 @@ pub(crate) async fn call(app: &App, incoming: &mut Incoming) -> Option<(Type, Bo
     None
 }
 
-/// Answers it: what `dispatch` and [`operator::call`] do with such a call, without their other
-/// ways.
+/// Authenticates and executes a mutating call, as `dispatch` and `operator::call` would.
 pub(crate) async fn answer(
     app: &App,
     incoming: &mut Incoming,

@@ -1,7 +1,10 @@
-//! The public listener: one port for HTTP/1.1, HTTP/2 and gRPC. Connections are served until a
-//! signal, then given a moment to end. Each begins with its handshake where TLS is on; then its
-//! first bytes decide on which thread it is served (`../threads.rs`). Must not know any endpoint.
-//! Next: `../lib.rs`.
+//! The public listener: one port for HTTP/1.1, HTTP/2 and gRPC. After the TLS handshake, if any, a
+//! connection's first bytes decide which runtime serves it (see `process/threads.rs`). At shutdown,
+//! requests in flight get 3 seconds to finish.
+//!
+//! - `service.rs`: routes a request to gRPC or HTTP, and to a runtime
+//! - `fast_path.rs`: handles small mutating calls on the leader's runtime
+//! - `chunk_writer.rs`: writes record streams directly to the socket
 
 pub(super) mod chunk_writer;
 mod fast_path;
@@ -35,39 +38,40 @@ use super::request::Certified;
 use crate::config::Address;
 use crate::state::command::SourceAddr;
 
-/// How long clients are told to leave, each with its next answer, before connections are closed.
+/// How long responses carry `Connection: close` before connections are closed.
 const PARTING_TIME: Duration = Duration::from_millis(100);
-/// How long requests in flight may take once the process is to end.
+/// How long requests in flight may take at shutdown.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
-/// Rest after a failed accept, such as for want of file descriptors.
+/// The pause after a failed accept, for example when file descriptors run out.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
 
-/// Connections that may wait to be accepted: all agents of a leader that died come at once. The
-/// system may have a lower limit.
+/// The listen backlog. All agents connect at once after a failover. The kernel may cap it.
 const WAITING_CONNECTIONS_MAX: u32 = 16_384;
 
-/// Bytes that an HTTP/1.1 connection holds each way: the longest head of a request, and what waits
-/// for a slow reader.
+/// The HTTP/1.1 buffer size in each direction. It limits the request head and the data buffered for
+/// a slow client.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
-/// Streams of an HTTP/2 connection. All of them may be given up before a busy master has looked at
-/// them; beyond that it is an attack, and the connection ends.
+/// The maximum number of streams per HTTP/2 connection. A client may reset all of them before a
+/// busy master accepts them; more resets count as an attack and close the connection.
 const STREAMS_MAX: u16 = 200;
 
-/// Where requests are answered.
+/// The runtimes that handle requests.
 #[derive(Clone)]
 pub(crate) struct Threads {
-    /// Mutating calls: beside the leader's loop.
+    /// The runtime of the leader's event loop, for mutating calls.
     pub(crate) calls: Runtime,
-    /// Everything else.
+    /// The runtime for all other requests.
     pub(crate) others: Runtime,
 }
 
-/// Takes the public port.
+/// Binds the public port.
 ///
 /// # Errors
-/// When it is taken or may not be listened on.
+///
+/// Fails if the address does not resolve, is in use or may not be bound.
 pub(crate) async fn bind(address: &Address) -> io::Result<TcpListener> {
-    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
+    let mut failure =
+        io::Error::new(io::ErrorKind::InvalidInput, "the host name resolves to no address");
     for place in lookup_host((address.host(), address.port())).await? {
         match listen(place) {
             Ok(listener) => return Ok(listener),
@@ -79,30 +83,29 @@ pub(crate) async fn bind(address: &Address) -> io::Result<TcpListener> {
 
 fn listen(place: SocketAddr) -> io::Result<TcpListener> {
     let socket = if place.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // A master that was killed must not wait for its old connections to be forgotten.
+    // Let a restarted master bind while its old connections are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(place)?;
     socket.listen(WAITING_CONNECTIONS_MAX)
 }
 
-/// A listener that is being served.
+/// A running listener.
 pub(crate) struct Server {
     ends: Ends,
     accepting: JoinHandle<()>,
 }
 
-/// How a listener comes to its end.
+/// The signals for the two phases of shutdown.
 #[derive(Clone, Default)]
 struct Ends {
-    /// Each answer is the last one on its connection.
+    /// Makes each response the last on its connection.
     parting: CancellationToken,
-    /// Connections end when nothing is in flight on them.
+    /// Closes connections once they are idle.
     stop: CancellationToken,
 }
 
 impl Ends {
-    /// The answer, marked as the last one on its connection where clients are sent away. HTTP/2
-    /// has a message of its own for that.
+    /// Adds `Connection: close` while the server is draining. HTTP/2 uses GOAWAY instead.
     fn last(&self, mut answer: Response, version: Version) -> Response {
         if version <= Version::HTTP_11 && self.parting.is_cancelled() {
             answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -112,7 +115,7 @@ impl Ends {
 }
 
 impl Server {
-    /// Serves `service` on `listener` until [`Server::shutdown`], with TLS where there is any.
+    /// Serves `service` on `listener` until [`Server::shutdown`], with TLS if it is configured.
     pub(crate) fn start(
         listener: TcpListener,
         tls: Option<Tls>,
@@ -124,18 +127,18 @@ impl Server {
         Self { accepting, ends }
     }
 
-    /// Sends clients away with their next answer. Whoever calls without a pause has left before
-    /// any connection is closed, and so has no call on a connection that just ends.
+    /// Asks clients to disconnect after their next response. A busy client thus leaves before
+    /// connections are closed, and has no request in flight on a closing one.
     pub(crate) async fn part(&self) {
         self.ends.parting.cancel();
         tokio::time::sleep(PARTING_TIME).await;
     }
 
-    /// Takes no further connections, lets requests in flight end, and closes the rest.
+    /// Stops accepting, waits for requests in flight and closes the remaining connections.
     pub(crate) async fn shutdown(self) {
         self.ends.stop.cancel();
         if let Err(error) = self.accepting.await {
-            tracing::error!(%error, "the public listener broke off");
+            tracing::error!(%error, "the public listener task failed");
         }
     }
 }
@@ -149,7 +152,7 @@ async fn accept(
 ) {
     let mut connections = JoinSet::new();
     loop {
-        // Each arm may be dropped: accepting and joining lose nothing when they are.
+        // All branches are cancel-safe.
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
@@ -175,30 +178,30 @@ async fn accept(
     drop(listener);
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(DRAIN_TIME_MAX, drained).await.is_err() {
-        tracing::info!(open = connections.len(), "connections are closed in use");
+        tracing::info!(open = connections.len(), "drain timed out; closing open connections");
     }
     connections.shutdown().await;
 }
 
-/// What a connection needs to be served.
+/// The context for serving one connection.
 struct Connection {
     tls: Option<Tls>,
     service: Service,
     threads: Threads,
     address: SocketAddr,
-    /// The client's address. Written once, and not for the audit of each call.
+    /// The client address, formatted once per connection for the audit log.
     peer: SourceAddr,
     ends: Ends,
 }
 
 impl Connection {
     async fn serve(self, stream: TcpStream) {
-        // Nagle's algorithm and delayed acknowledgements together cost 40 ms per answer.
+        // Nagle's algorithm and delayed acknowledgements together cost 40 ms per response.
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, peer = %self.peer, "no TCP_NODELAY");
+            tracing::debug!(%error, peer = %self.peer, "cannot set TCP_NODELAY");
         }
         if let Err(error) = keepalive::watch(&stream) {
-            tracing::debug!(%error, peer = %self.peer, "nobody watches this connection");
+            tracing::debug!(%error, peer = %self.peer, "cannot enable TCP keepalive");
         }
         let mut stream = match &self.tls {
             None => Stream::from(stream),
@@ -223,11 +226,11 @@ impl Connection {
             return self.serve_any(stream).await;
         }
         let peer = self.peer.clone();
-        // Another runtime waits for this socket from here on.
+        // Move the socket to the other runtime's reactor.
         match stream.park() {
             Ok(stream) => {
                 let calls = self.threads.calls.clone();
-                // Dropped with the set, so that it ends when this does.
+                // Dropping the set aborts the task together with this one.
                 let mut serving = JoinSet::new();
                 serving.spawn_on(self.serve_calls(stream), &calls);
                 serving.join_next().await;
@@ -236,8 +239,8 @@ impl Connection {
         }
     }
 
-    /// A connection of mutating calls, as far as can be told. With anything else on it, it goes
-    /// on where everything else is served.
+    /// Serves a connection that appears to carry mutating calls. Any other request moves it to the
+    /// general runtime.
     async fn serve_calls(self, stream: Parked) {
         let Self { service, threads, peer, ends, .. } = self;
         let stream = match stream.unpark() {
@@ -290,8 +293,7 @@ impl Connection {
     }
 }
 
-/// Serves one connection that somebody else accepted, until it ends: for streams that are no
-/// sockets of the system.
+/// Serves an already accepted connection until it closes, for streams that are not OS sockets.
 pub(crate) async fn serve_stream(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     service: Service,
@@ -316,7 +318,8 @@ async fn serve(
         if is_certified {
             request.extensions_mut().insert(Certified);
         }
-        // A stream of HTTP/2 keeps the room of this future for as long as its answer lasts.
+        // Boxed because an HTTP/2 stream keeps this future's memory for as long as its response
+        // lasts.
         Box::pin(async move {
             let is_bare = version == Version::HTTP_2 && request.method() == Method::HEAD;
             let answer = service.answer(request, source).await?;
@@ -325,7 +328,7 @@ async fn serve(
         })
     });
     let mut builder = timeouts::server();
-    // Each event of a scheduler is a chunk, and the library would write only sixteen at a time.
+    // Each scheduler event is a chunk, and with vectored writes hyper sends only 16 at a time.
     builder.http1().writev(false).max_buf_size(BUFFER_BYTES_MAX);
     builder
         .http2()
@@ -346,7 +349,7 @@ async fn serve(
     }
 }
 
-/// The answer to HEAD. The library leaves the body out for HTTP/1.1 alone.
+/// Strips the body from a HEAD response. hyper does so only for HTTP/1.1.
 fn head_of(mut answer: Response) -> Response {
     if let Some(length) = answer.body().size_hint().exact().filter(|length| *length > 0) {
         answer.headers_mut().insert(CONTENT_LENGTH, length.into());

@@ -1,6 +1,5 @@
-//! On which thread a request is answered (`../threads.rs`): gRPC by its paths, mutating
-//! calls where they come, everything else on the public threads. Must not know any other
-//! endpoint. Next: `bypass.rs`.
+//! Routes each request to a gRPC service or the HTTP dispatcher, and moves requests that do not
+//! qualify for the fast path to the general runtime.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,8 +23,8 @@ use crate::api::write::audit_buffer;
 use crate::api::{App, answer, finish};
 use crate::state::command::SourceAddr;
 
-/// Everything that is served on the public port: the gRPC services of agents and operators by
-/// their own paths, and the rest by [`route`]. Cheap to clone.
+/// Everything served on the public port: the agent and operator gRPC services and the HTTP API.
+/// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Service {
     app: Arc<App>,
@@ -38,12 +37,12 @@ impl Service {
         Self { operators: operator::service(Arc::clone(&app)), app, agents: Arc::new(agents) }
     }
 
-    /// Tells the log of requests that it does not decide. Never returns.
+    /// Returns the task that flushes the audit buffer to the log. It never completes.
     pub(crate) fn tell_of_refusals(&self) -> impl Future<Output = ()> + Send + use<> {
         audit_buffer::tell(Arc::clone(&self.app))
     }
 
-    /// Answers a request of the client at `source`.
+    /// Handles a request from the client at `source`.
     pub(crate) async fn answer(
         mut self,
         request: http::Request<hyper::body::Incoming>,
@@ -62,9 +61,9 @@ impl Service {
         })
     }
 
-    /// Answers a request that came where mutating calls come: such a call right here, and
-    /// everything else on the `others`, where the whole connection belongs then: an answer may
-    /// be large, or without end. `is_misplaced` says so.
+    /// Handles a request that arrived on the leader's runtime. A mutating call runs here. Anything
+    /// else may have a large or endless response, so it runs on `others`, and `should_move` signals
+    /// that the connection should follow.
     pub(super) async fn answer_call(
         self,
         request: http::Request<hyper::body::Incoming>,
@@ -72,8 +71,7 @@ impl Service {
         others: Runtime,
         is_misplaced: CancellationToken,
     ) -> Result<Response, Infallible> {
-        // The common way is the short one: what is rare stands in a box, so that it is not
-        // carried about with every call.
+        // Rare futures are boxed to keep this one small.
         if !fast_path::may_be(&request) {
             is_misplaced.cancel();
             return Box::pin(elsewhere(self.answer(request, source), &others)).await;
@@ -98,7 +96,7 @@ impl Service {
     }
 }
 
-/// Runs a job on another runtime, for as long as its outcome is waited for.
+/// Runs a job on another runtime. Dropping the future aborts the job.
 async fn elsewhere<T: Send + 'static>(
     job: impl Future<Output = T> + Send + 'static,
     runtime: &Runtime,
@@ -109,7 +107,7 @@ async fn elsewhere<T: Send + 'static>(
         Ok(done) => done,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            // The other runtime ended, and with it the process.
+            // The other runtime has shut down, so the process is exiting.
             Err(_) => std::future::pending().await,
         },
     }

@@ -1,6 +1,5 @@
-//! The unversioned mutating endpoints: form bodies with an agent's id and a JSON array of
-//! resources (spec §6.1). The content type is not looked at, as in Mesos. Must not decide
-//! whether the operation may run. Next: `read.rs`.
+//! The unversioned mutating endpoints, which take a form body with an agent id and a JSON array of
+//! resources. As in Mesos, the content type is ignored.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +21,7 @@ use crate::api::request::route::LegacyCall;
 use crate::api::write::admission::Asked;
 use crate::api::write::execute;
 
-/// Answers one of the four endpoints.
+/// Handles one of the four endpoints.
 pub(crate) async fn call(
     app: &App,
     incoming: &mut Incoming,
@@ -34,7 +33,7 @@ pub(crate) async fn call(
     execute::operation(app, incoming, options, asked).await
 }
 
-/// Takes a form body apart.
+/// Decodes a form body.
 fn decode(call: LegacyCall, body: &[u8]) -> Result<Asked, Failure> {
     let text = std::str::from_utf8(body).map_err(|_| {
         Failure::bad_request("Unable to decode query string: the body is not UTF-8")
@@ -42,7 +41,7 @@ fn decode(call: LegacyCall, body: &[u8]) -> Result<Asked, Failure> {
     let fields = form::parse(text)
         .map_err(|error| Failure::bad_request(format!("Unable to decode query string: {error}")))?;
     let agent_id = fields.get("slaveId").ok_or_else(|| missing("slaveId"))?;
-    // What is no id at all is no agent's id either.
+    // Report a malformed id as an unknown agent.
     let agent_id = AgentId::parse(agent_id.as_str())
         .map_err(|_| Failure::bad_request("No agent found with specified ID"))?;
     let list = |key| resources(&fields, key);

@@ -1,7 +1,6 @@
-//! Whether a mutating call may go on: its form first, then what its caller may do. Whoever may
-//! not do it learns nothing about the state; dry runs, repeats under a key and each operation of
-//! a transaction pass here too. Must not know whether the resources are there.
-//! Next: `execute.rs`.
+//! Validates and then authorizes operations, including dry runs, idempotent retries and each
+//! operation of a transaction. Availability is not checked here, so a denied caller learns nothing
+//! about the state.
 
 use std::sync::Arc;
 
@@ -19,7 +18,7 @@ use crate::state::Frozen;
 use crate::state::command::rejection::Rejection;
 use crate::state::operations::name;
 
-/// An operation with the agent it is for.
+/// An operation and its target agent.
 pub(crate) type Asked = (AgentId, Operation);
 
 /// Checks one operation.
@@ -56,7 +55,7 @@ fn check(
     state: Option<&Frozen>,
 ) -> Result<(), Failure> {
     let principal = incoming.principal.as_ref();
-    // A dry run names every failing check, and those of form are the state's checks too.
+    // A dry run reports every failing check, and the state machine repeats this validation.
     if earnest == Earnest::Real {
         well_formed(app, incoming, agent_id, operation)?;
     }
@@ -87,7 +86,7 @@ fn well_formed(
     Err(Failure::Refused(Box::new(refused)))
 }
 
-/// The state, where somebody's right depends on who created a volume.
+/// Returns the state if authorization depends on a volume's creator.
 async fn on_record(
     app: &App,
     incoming: &Incoming,
@@ -95,7 +94,7 @@ async fn on_record(
 ) -> Result<Option<Arc<Frozen>>, Failure> {
     let authorizer = &app.config.authorizer;
     match asked.iter().any(|(_, operation)| authorizer.asks_for_creators(operation)) {
-        // The leader has applied everything that it has answered.
+        // A stale read suffices: the leader applies every write before it responds.
         true => Ok(Some(Box::pin(app.view(incoming, Consistency::Stale)).await?.state)),
         false => Ok(None),
     }

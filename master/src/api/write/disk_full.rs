@@ -1,12 +1,12 @@
-//! Calls while the disks of the masters are full: what frees something is done with the room that
-//! is kept back for it, and the rest is refused with 507 before it is proposed. Next: `dry_run.rs`.
+//! Rejects operations with 507 while the masters' disks are full. Operations that free resources
+//! still run, using the disk reserve.
 
 use resources::operation::Operation;
 
 use crate::api::App;
 use crate::api::request::error::Failure;
 
-/// Refuses what needs room while there is none.
+/// Rejects operations that add resources while the disks are full.
 pub(crate) fn check<'a>(
     app: &App,
     operations: impl IntoIterator<Item = &'a Operation>,

@@ -1,5 +1,5 @@
-//! The answer to `?dry_run=true`: what would change, or every check that fails, each with its
-//! numbers. Nothing is written. Must not decide anything. Next: `operator.rs`.
+//! Responses to `?dry_run=true`: the changes that a call would make, or every check that fails.
+//! Nothing is written to the log.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -29,40 +29,40 @@ use crate::state::operations::dry_run::{AgentChange, FailedCheck};
 /// agent's ports, so the size of the request does not bound it.
 const FAILING_BYTES_MAX: u64 = 4 << 20;
 
-/// The body of the answer. Exactly one of its lists is empty, or both when nothing would change.
+/// The response body. At most one of `changes` and `failing` is non-empty.
 #[derive(Serialize)]
 struct Answer {
     dry_run: bool,
     would_be_accepted: bool,
     changes: Vec<Change>,
     failing: Vec<Failing>,
-    /// Further failing checks that did not fit into the answer.
+    /// The number of further failing checks that did not fit.
     #[serde(skip_serializing_if = "Option::is_none")]
     failing_omitted: Option<NonZeroUsize>,
 }
 
-/// What an agent would have instead of what it has.
+/// The resources that an agent would lose and gain.
 #[derive(Serialize)]
 struct Change {
     agent_id: String,
-    /// What `If-Match` wants now.
+    /// The current version, for use in `If-Match`.
     resource_version: u64,
     removed: Vec<ResourceForm>,
     added: Vec<ResourceForm>,
 }
 
-/// What would become of an agent or a framework as a whole.
+/// The response for a command on a whole agent or framework.
 #[derive(Serialize)]
 struct CommandAnswer {
     #[serde(flatten)]
     answer: Answer,
     #[serde(flatten)]
     amendment: Amendment,
-    /// Tasks that would end.
+    /// The number of tasks that would end.
     tasks: usize,
 }
 
-/// What a rule would change.
+/// The response for a rule, with its values before and after.
 #[derive(Serialize)]
 struct RuleAnswer {
     #[serde(flatten)]
@@ -71,7 +71,7 @@ struct RuleAnswer {
     amendment: Amendment,
 }
 
-/// A check that fails, as the error that the real call could get.
+/// A failing check, as the error that the real call could return.
 #[derive(Serialize)]
 struct Failing {
     status: u16,
@@ -79,7 +79,7 @@ struct Failing {
     report: Report,
 }
 
-/// Asks the leader what would come of a request.
+/// Asks the leader for the outcome that a request would have.
 pub(crate) async fn answer(
     app: &App,
     incoming: &Incoming,
@@ -108,7 +108,7 @@ pub(crate) async fn answer(
     };
     match request {
         Request::Rule(ruling) if sees(&viewer, &ruling.rule) => {
-            // The trial has passed a barrier.
+            // A stale read suffices: the dry run has passed a read barrier.
             let view = app.view(incoming, Consistency::Stale).await?;
             let amendment = view.state.dry_run_amendment(&ruling.rule);
             read::json(incoming, &RuleAnswer { answer, amendment })
@@ -119,7 +119,7 @@ pub(crate) async fn answer(
     }
 }
 
-/// Whether somebody may read what a rule would replace.
+/// Returns whether the caller may view the values that a rule would replace.
 fn sees(viewer: &Viewer<'_>, rule: &Rule) -> bool {
     match rule {
         Rule::Quota(update) => update.configs.iter().all(|it| viewer.sees_quota(it.role.as_str())),
@@ -130,7 +130,7 @@ fn sees(viewer: &Viewer<'_>, rule: &Rule) -> bool {
     }
 }
 
-/// What would come of a call that changes no resources.
+/// Builds the response for a call that changes no resources.
 pub(crate) fn verdict(incoming: &Incoming, refusal: Option<&Failure>) -> Result<Response, Failure> {
     let answer = Answer {
         dry_run: true,
@@ -142,7 +142,7 @@ pub(crate) fn verdict(incoming: &Incoming, refusal: Option<&Failure>) -> Result<
     read::json(incoming, &answer)
 }
 
-/// What would come of a command about one agent or framework.
+/// Dry-runs a command on one agent or framework.
 pub(crate) fn command(
     app: &App,
     incoming: &Incoming,
@@ -198,7 +198,7 @@ impl Change {
 impl Failing {
     fn of(failed: FailedCheck, request: &Request, viewer: &Viewer<'_>) -> Self {
         let mut refused = Refused::new(failed.rejection, viewer);
-        // That of a wrong element of the only list is found without it.
+        // For a single operation, the invalid element's index is parsed from the reason instead.
         refused.index = match request {
             Request::Operate(_) | Request::Rule(_) => None,
             Request::Transact(_) => failed.position,

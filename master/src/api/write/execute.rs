@@ -1,6 +1,5 @@
-//! The way of a mutating call to the leader and back: it is held for a moment while nobody
-//! leads, permitted, executed, and answered when the client wants to be answered. Must not know
-//! in which form the call came. Next: `dry_run.rs`, `operator.rs`, `transaction.rs`.
+//! Executes operations and transactions for every endpoint: waits briefly for a leader, admits the
+//! call, proposes it, and optionally waits for the agent's checkpoint.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,10 +30,10 @@ use crate::state::codec::encoded_bytes;
 use crate::state::command::limits::COMMAND_BYTES_MAX;
 use crate::state::operations::{OperationState, name};
 
-/// Names the transaction that an answer is about.
+/// The response header with the transaction id.
 const TRANSACTION_ID: HeaderName = HeaderName::from_static("holdfast-transaction-id");
 
-/// Lets a mutating call through when this master leads; waits a moment while nobody does.
+/// Admits a mutating call if this master leads, waiting briefly if there is no leader.
 pub(crate) async fn admit(app: &App, incoming: &Incoming) -> Result<(), Failure> {
     let standing = match app.gate.standing() {
         Standing::Nowhere => app.gate.hold(None, Instant::now() + HOLD_MAX).await?,
@@ -46,15 +45,15 @@ pub(crate) async fn admit(app: &App, incoming: &Incoming) -> Result<(), Failure>
     }
 }
 
-/// What a mutating call comes to.
+/// The outcome of a mutating call.
 pub(crate) enum Outcome<T> {
-    /// It is committed and applied, and on disk where the caller waits for that.
+    /// The call is committed and applied, and checkpointed if the caller asked to wait for that.
     Accepted(T),
-    /// It was only tried: the answer that says what would come of it.
+    /// The response of a dry run.
     DryRun(Response),
 }
 
-/// Executes the operation and answers 202 with an empty body.
+/// Executes an operation and returns 202 with an empty body.
 pub(crate) async fn operation(
     app: &App,
     incoming: &Incoming,
@@ -72,7 +71,7 @@ pub(crate) async fn operation(
     Ok(response)
 }
 
-/// Has one operation permitted and executed.
+/// Authorizes, executes and audits one operation.
 pub(crate) async fn operate(
     app: &App,
     incoming: &Incoming,
@@ -92,7 +91,7 @@ async fn carry_out(
     options: Options,
     asked: &Asked,
 ) -> Result<Outcome<Accepted>, Failure> {
-    // What few calls need stands in a box, so that it is not carried about with every one.
+    // Rare futures are boxed to keep this one small.
     admission::operation(app, incoming, options.earnest, asked).await?;
     force_destroy::check(app, incoming, std::slice::from_ref(asked)).await?;
     let (agent_id, operation) = asked;
@@ -118,7 +117,7 @@ async fn carry_out(
     Ok(Outcome::Accepted(accepted))
 }
 
-/// The body of the answer to a transaction.
+/// The response body of a transaction.
 #[derive(Serialize)]
 struct TransactionAnswer<'a> {
     transaction_id: &'a str,
@@ -137,7 +136,7 @@ impl<'a> From<&'a TransactionAccepted> for TransactionAnswer<'a> {
     }
 }
 
-/// Executes all of the operations or none, and answers 202 with their names.
+/// Executes a transaction and returns 202 with its operation ids.
 pub(crate) async fn transaction(
     app: &App,
     incoming: &Incoming,
@@ -155,7 +154,7 @@ pub(crate) async fn transaction(
     Ok(response)
 }
 
-/// Has all of the operations permitted and executed, or none.
+/// Authorizes, executes and audits a transaction.
 pub(crate) async fn transact(
     app: &App,
     incoming: &Incoming,
@@ -214,7 +213,8 @@ pub(crate) fn put(headers: &mut HeaderMap, name: HeaderName, text: &str) {
     }
 }
 
-/// Has a call executed here, again after a change of leadership that certainly left it undone.
+/// Runs a call on the leader. Retries after a leadership change only if the call was certainly not
+/// executed.
 pub(crate) async fn until_decided<T, F: Future<Output = Result<T, Refusal>>>(
     app: &App,
     incoming: &Incoming,

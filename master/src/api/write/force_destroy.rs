@@ -1,6 +1,5 @@
-//! DESTROY of a volume whose directory is not there, or is not the one that was made: the data may
-//! still be somewhere, and nobody would know of it any more. It takes `?force=true`. Must not
-//! decide anything else. Next: `execute.rs`.
+//! Requires `?force=true` to destroy a volume whose directory is missing or was replaced. Its data
+//! may still exist elsewhere, and destroying the volume would lose track of it.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +12,7 @@ use crate::api::request::error::Failure;
 use crate::leader::Consistency;
 use crate::state::reservations::safeguards::name_of;
 
-/// Whether no operation gives up a volume that is unavailable, unless the caller insists.
+/// Rejects destroying an unavailable volume unless the call has `?force=true`.
 pub(crate) async fn check(app: &App, incoming: &Incoming, asked: &[Asked]) -> Result<(), Failure> {
     let is_forced = match incoming.query()?.get("force").map(String::as_str) {
         None | Some("false") => false,
@@ -27,7 +26,7 @@ pub(crate) async fn check(app: &App, incoming: &Incoming, asked: &[Asked]) -> Re
     if is_forced || !asked.iter().any(destroys) {
         return Ok(());
     }
-    // The leader has applied everything that it has answered.
+    // A stale read suffices: the leader applies every write before it responds.
     let state = Box::pin(app.view(incoming, Consistency::Stale)).await?.state;
     for (position, (agent_id, operation)) in asked.iter().enumerate() {
         let Operation::Destroy { volumes } = operation else { continue };
@@ -39,8 +38,8 @@ pub(crate) async fn check(app: &App, incoming: &Incoming, asked: &[Asked]) -> Re
         };
         let text = format!(
             "Invalid DESTROY operation on agent {agent_id}: Persistent volume {volume} is \
-             unavailable: its directory is missing or not the one that was made, and its data may \
-             be elsewhere; put it back, or give it up with ?force=true"
+             unavailable: its directory is missing or was replaced, and its data may \
+             be elsewhere; restore it, or destroy it with ?force=true"
         );
         let failure = Failure::bad_request(text);
         return Err(match asked.len() {

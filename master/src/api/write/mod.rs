@@ -1,4 +1,13 @@
-//! Write.
+//! The path of a mutating call from any endpoint to the leader: validation, authorization,
+//! execution and auditing. The checks here only reject early; the state machine makes the final
+//! decision.
+//!
+//! - `admission.rs`: validates and authorizes operations
+//! - `force_destroy.rs`, `disk_full.rs`: further checks before a proposal
+//! - `execute.rs`: executes operations and transactions
+//! - `rules.rs`: executes cluster-wide rules
+//! - `dry_run.rs`: responses to `?dry_run=true`
+//! - `audit_buffer/`: audits requests that never reach the log
 
 pub(super) mod admission;
 pub(super) mod audit_buffer;

@@ -1,6 +1,5 @@
-//! The way of a rule for the whole cluster: form, then what its caller may do, then the leader.
-//! Answers 200 without a body (spec §5.2). Must not know what follows from a rule. Next:
-//! `quota.rs`, `weights.rs`.
+//! Executes a cluster-wide rule: validates it, checks the permission and proposes it. Success is
+//! 200 with an empty body.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -18,7 +17,7 @@ use crate::leader::{Request, Ruling};
 use crate::state::Rule;
 use crate::state::reservations::owner_guard::GuardUpdate;
 
-/// Executes a rule that is permitted.
+/// Executes and audits a rule. `permitted` is the authorization result, reported after validation.
 pub(crate) async fn set(
     app: &App,
     incoming: &Incoming,
@@ -39,7 +38,7 @@ async fn carry_out(
     rule: Rule,
     permitted: Result<(), Forbidden>,
 ) -> Result<Response, Failure> {
-    // A dry run names the checks that fail, those of form among them.
+    // A dry run reports validation errors among its failing checks.
     if options.earnest == Earnest::Real {
         rule.check_form().map_err(|rejection| {
             Failure::Refused(Box::new(Refused::new(rejection, &app.viewer(incoming))))
@@ -53,7 +52,7 @@ async fn carry_out(
         return dry_run::answer(app, incoming, &Request::Rule(ruling)).await;
     }
     execute::until_decided(app, incoming, || app.handle.rule(ruling.clone())).await?;
-    // No data, so no content type.
+    // An empty body has no content type.
     Ok(Response::new(Body::empty()))
 }
 
@@ -75,7 +74,7 @@ pub(crate) async fn guard(
     set(app, incoming, Rule::Guard(update), permitted).await
 }
 
-/// A role that something can be reserved for.
+/// Parses a role that can own reservations, which excludes `*`.
 pub(crate) fn owner_role(name: &str) -> Result<Role, Failure> {
     match Role::parse(name) {
         Ok(role) if role == Role::star() => {
@@ -86,7 +85,7 @@ pub(crate) fn owner_role(name: &str) -> Result<Role, Failure> {
     }
 }
 
-/// Whether roles are allowed at all (`--roles`).
+/// Checks roles against the `--roles` whitelist.
 pub(crate) fn check_allowed<'a>(
     app: &App,
     roles: impl IntoIterator<Item = &'a Role>,

@@ -1,5 +1,4 @@
-//! Who leads, as clients are told: the leadership that all edges of this master go by, with the
-//! leader's MasterInfo. Must not know who listens. Next: `server.rs`.
+//! Publishes the current leader and its `MasterInfo` to ZooKeeper sessions.
 
 use std::time::Duration;
 
@@ -13,15 +12,16 @@ use crate::config::Address;
 use crate::leader::{Handle, Leadership};
 use crate::process::dns;
 
-/// Pause before looking again whether the first leader has formed the cluster.
+/// The interval for polling whether the first leader has formed the cluster.
 const FORMING_PAUSE: Duration = Duration::from_millis(20);
 
-/// Keeps `told` true for as long as somebody says who leads.
+/// Keeps `published` up to date until the leadership channel closes.
 pub(super) async fn keep(handle: Handle, told: watch::Sender<Option<Leader>>) {
     let mut leadership = handle.leadership_changes();
     loop {
         let now = leadership.borrow_and_update().clone();
-        // Either arm may be dropped: who leads is read anew, and a lookup changes nothing.
+        // Both branches are cancel-safe: leadership is read again, and the lookup has no side
+        // effects.
         tokio::select! {
             leader = leader(&handle, now) => {
                 told.send_if_modified(|told| {
@@ -42,7 +42,7 @@ pub(super) async fn keep(handle: Handle, told: watch::Sender<Option<Leader>>) {
     }
 }
 
-/// Who leads, as soon as all is known that clients are told.
+/// Returns the leader, once the cluster id is known and its address is resolved.
 async fn leader(handle: &Handle, now: Leadership) -> Option<Leader> {
     let identity = handle.identity();
     let (id, term, advertise) = match now {
@@ -56,10 +56,10 @@ async fn leader(handle: &Handle, now: Leadership) -> Option<Leader> {
             None => sleep(FORMING_PAUSE).await,
         }
     };
-    // Masters announce only what they could parse themselves.
+    // Masters advertise only addresses that parse.
     let address: Address = advertise.parse().ok()?;
     let mut info = master_info(Some(&cluster_id), id, &address, dns::ip(&address).await);
-    // Clients put this before the port and look it up themselves, if they have to.
+    // Clients join `ip` with the port and resolve it themselves, so a host name works too.
     if let Some(address) = &mut info.address
         && address.ip.is_none()
     {

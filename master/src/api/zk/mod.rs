@@ -1,15 +1,19 @@
-//! Leader detection for clients that know only `zk://…/mesos`: as much of a ZooKeeper server as
-//! they read (`proto::zk`), with nothing behind it but who leads. Nothing is stored here and no
-//! master knows another one's sessions.
+//! Leader detection for clients that support only `zk://…/mesos`. It implements the read-only
+//! subset of ZooKeeper that they use (`proto::zk`). Nothing is stored, and sessions are not
+//! replicated.
 //!
-//! ```text
-//! /mesos                         its children are masters; the one with the lowest number leads
-//! /mesos/json.info_0000001200    MasterInfo of the leader, as JSON; the only child ever there
-//! ```
+//! The tree has two nodes below the root:
 //!
-//! Reading order: `tree.rs` (what one client sees), `session.rs` (requests in, answers and events
-//! out; both pure), `badge.rs` (how a session is known again elsewhere), `notice.rs` (who leads, as
-//! clients are told), `server.rs` (sockets). Next: `../lib.rs`.
+//! - `/mesos`: its children are masters, and the one with the lowest number leads
+//! - `/mesos/json.info_0000001200`: the only child, with the leader's `MasterInfo` as JSON
+//!
+//! Files:
+//!
+//! - `tree.rs`: the tree as one client sees it
+//! - `session.rs`: requests and watches, without I/O
+//! - `password.rs`: lets any master resume a session
+//! - `leader_info.rs`: tracks the leader
+//! - `server.rs`: the listener, limited to 4,096 connections
 
 mod leader_info;
 mod password;

@@ -1,9 +1,9 @@
-//! How any master knows a session that another one began: its password is made of its number and
-//! of what all masters of the cluster know. Pure. Must not know the tree. Next: `notice.rs`.
+//! Session passwords. A password is derived from the session id, cluster id and incarnation, so any
+//! master can resume a session that another one started.
 //!
-//! It is no secret, for a session gives nothing that others could not read. It keeps clients from
-//! going on here with what they have seen elsewhere: under another cluster, under this one before
-//! it was restored from a backup, or under a real ZooKeeper. Those begin anew.
+//! It is not a secret, since a session grants no extra access. It forces a new session on clients
+//! whose state comes from another cluster, from this one before a restore, or from a real
+//! ZooKeeper.
 
 use std::time::Duration;
 
@@ -13,22 +13,22 @@ use sha2::{Digest, Sha256};
 
 use super::tree::Mark;
 
-/// How long a session may be silent: the bounds of a ZooKeeper that nobody has configured.
+/// The bounds on the session timeout, as in ZooKeeper's default configuration.
 const SILENCE_MIN: Duration = Duration::from_secs(4);
 const SILENCE_MAX: Duration = Duration::from_secs(40);
 
-/// Whose sessions are known here.
+/// The cluster incarnation in which sessions are valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Realm {
     pub(super) cluster_id: ClusterId,
     pub(super) incarnation: Incarnation,
 }
 
-/// A client that may go on.
+/// An accepted session.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Admitted {
     pub(super) mark: Mark,
-    /// How long it may be silent.
+    /// The negotiated session timeout.
     pub(super) silence_max: Duration,
 }
 
@@ -39,10 +39,10 @@ impl Realm {
         *hash.first_chunk().expect("a hash of 32 bytes is longer than a password")
     }
 
-    /// Answers a client's first record. One that asks for a new session gets `fresh_id`; nobody is
-    /// admitted whose session is not known.
+    /// Handles a connect request. A new session gets `fresh_id`; one with a wrong password is
+    /// reported as expired.
     pub(super) fn admit(&self, connect: &Connect, fresh_id: i64) -> (Connected, Option<Admitted>) {
-        // Whoever asks whether the server is read-only would go on looking for one that is not.
+        // Report the server as writable, or the client would keep looking for one that is.
         let is_read_only = connect.accepts_read_only.map(|_| false);
         let is_new = connect.session_id == 0;
         if !is_new && self.password(connect.session_id) != *connect.password {
@@ -53,7 +53,8 @@ impl Realm {
         let silence_max = wanted.clamp(SILENCE_MIN, SILENCE_MAX);
         let session_id = if is_new { fresh_id } else { connect.session_id };
         let connected = Connected {
-            timeout_ms: i32::try_from(silence_max.as_millis()).expect("40 s are few milliseconds"),
+            timeout_ms: i32::try_from(silence_max.as_millis())
+                .expect("the timeout is at most 40,000 ms"),
             session_id,
             password: self.password(session_id),
             is_read_only,

@@ -1,6 +1,5 @@
-//! The sockets of `--zk-listen`. Each connection is a task that holds one session, one frame and
-//! what answers it: a client that does not read is not read either. Must not know what an answer
-//! says. Next: `../lib.rs`.
+//! The `--zk-listen` listener. Each connection is a task that handles one request at a time, so a
+//! client that does not read its responses is not read from either.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,27 +26,26 @@ use super::session::Session;
 use super::tree::Leader;
 use crate::leader::Handle;
 
-/// Most connections; further ones are closed at once.
+/// The maximum number of connections. Further ones are closed immediately.
 const CONNECTIONS_MAX: usize = 4096;
-/// How long a client may take to say who it is.
+/// The timeout for the connect request.
 const GREETING_TIME_MAX: Duration = Duration::from_secs(5);
-/// Longest first record; usual ones have 45 bytes.
+/// The maximum size of a connect request. A typical one has 45 bytes.
 const GREETING_BYTES_MAX: usize = 256;
-/// Longest request. The longest ones that clients of a leader's address send are watches set anew.
+/// The maximum size of a request. The largest in practice is `SetWatches`.
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
-/// How long clients stay with a master that knows no leader. Others may know one, and clients that
-/// lose their connection ask there.
+/// How long a master without a leader keeps its clients. Disconnecting makes them try another
+/// master, which may know one.
 const LEADERLESS_TIME_MAX: Duration = Duration::from_secs(10);
-/// Rest after a failed accept, such as for want of file descriptors.
+/// The pause after a failed accept, for example when file descriptors run out.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
 
-/// Questions of four letters, which take the place of the first frame, and their answers: whether
-/// the server is well, and whether it is read-only.
+/// The supported four-letter commands and their responses. They replace the first frame.
 const WORDS: [(&[u8; 4], &[u8]); 2] = [(b"ruok", b"imok"), (b"isro", b"rw")];
 
 type Frames = Framed<Stream, LengthDelimitedCodec>;
 
-/// A listener that is being served.
+/// A running listener.
 pub(crate) struct Server {
     stop: CancellationToken,
     accepting: JoinHandle<()>,
@@ -61,11 +59,11 @@ impl Server {
         Self { stop, accepting }
     }
 
-    /// Closes all connections: their clients go on with another master.
+    /// Closes all connections. Their clients reconnect to another master.
     pub(crate) async fn shutdown(self) {
         self.stop.cancel();
         if let Err(error) = self.accepting.await {
-            tracing::error!(%error, "the listener for zk:// broke off");
+            tracing::error!(%error, "the zk:// listener task failed");
         }
     }
 }
@@ -76,12 +74,12 @@ async fn accept(listener: TcpListener, tls: Option<Tls>, handle: Handle, stop: C
     tasks.spawn(leader_info::keep(handle.clone(), sender));
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        // Each arm may be dropped: accepting and joining lose nothing when they are.
+        // All branches are cancel-safe.
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
                     let Ok(place) = Arc::clone(&room).try_acquire_owned() else {
-                        tracing::debug!(%peer, "no room for another client of zk://");
+                        tracing::debug!(%peer, "zk:// connection limit reached");
                         continue;
                     };
                     let (tls, handle, leader) = (tls.clone(), handle.clone(), leader.clone());
@@ -104,7 +102,7 @@ async fn accept(listener: TcpListener, tls: Option<Tls>, handle: Handle, stop: C
     tasks.shutdown().await;
 }
 
-/// Serves a connection to its end.
+/// Serves a connection until it closes.
 async fn serve(
     (stream, peer): (TcpStream, SocketAddr),
     tls: Option<Tls>,
@@ -135,7 +133,7 @@ async fn serve(
     let mut led = Instant::now();
     loop {
         let is_led = leader.borrow().is_some();
-        // Each arm may be dropped: a frame that is half read stays in the buffer.
+        // All branches are cancel-safe: a partly read frame stays in the buffer.
         let (replies, is_last) = tokio::select! {
             frame = frames.next() => {
                 let Some(frame) = frame else { return Ok(()) };
@@ -159,8 +157,8 @@ async fn serve(
     }
 }
 
-/// Takes the client's first record, of which `first` was read already. None when its session is
-/// not known, which it was told.
+/// Handles the connect request, whose `first` bytes are already read. Returns `None` if the client
+/// disconnected or its session has expired.
 async fn greet(
     stream: Stream,
     first: [u8; 4],
@@ -175,7 +173,7 @@ async fn greet(
         return Err(io::Error::other("the cluster is not formed"));
     };
     let realm = Realm { cluster_id, incarnation };
-    // Never 0, which asks for a new session.
+    // Never 0, which requests a new session.
     let fresh_id = (random() >> 2).cast_signed() + 1;
     let (connected, admitted) = realm.admit(&connect, fresh_id);
     frames.send(connected.encode()).await?;

@@ -1,10 +1,9 @@
-//! One client's session: requests in, answers and events out. Pure. It holds what the client has
-//! seen and its watches, and ends with its connection: whoever connects again says both anew.
-//! Must not know sockets or time. Next: `badge.rs`.
+//! One client's session, without I/O: turns requests into responses and watch events. It ends with
+//! its connection; a reconnecting client sends its `zxid` and watches again.
 //!
-//! Writes are refused by the codes that all clients know. Mesos' own client makes sure of `/mesos`
-//! before it reads, is content when that exists, and aborts its process over a code that it does
-//! not know; that of read-only servers is one.
+//! Writes fail with error codes that all clients know. The Mesos client creates `/mesos` before it
+//! reads and accepts `NodeExists`, but aborts on an unknown code such as that of a read-only
+//! server.
 
 use std::collections::BTreeSet;
 
@@ -12,15 +11,15 @@ use proto::zk::{Body, Call, Change, ErrorCode, Event, Reply, Request, Watches, x
 
 use super::tree::{Leader, Mark, Node, Tree};
 
-/// Most watches of a session. Three paths are there to be watched.
+/// The maximum number of watches of each kind per session. Only three paths exist at a time.
 const WATCHES_MAX: usize = 64;
 
-/// What a watch is set on.
+/// The kind of a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Aspect {
-    /// Whether the node is there, and its data.
+    /// Watches a node's existence and data.
     Node,
-    /// The names of its children.
+    /// Watches a node's children.
     Children,
 }
 
@@ -33,18 +32,18 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Begins, or goes on, with a client that has seen `mark`.
+    /// Starts or resumes a session for a client that has seen `version`.
     pub(super) fn new(mark: Mark, leader: Option<&Leader>) -> Self {
         let tree = Tree::after(mark, leader);
         Self { tree, nodes: BTreeSet::new(), children: BTreeSet::new() }
     }
 
-    /// Takes note of who leads. Every event ends its watch.
+    /// Updates the leader and returns the triggered events. Each watch fires once.
     pub(super) fn leader_changed(&mut self, leader: Option<&Leader>) -> Vec<Reply> {
         let after = Tree::after(self.tree.mark(), leader);
         let before = std::mem::replace(&mut self.tree, after);
         let (tree, mut events) = (&self.tree, Vec::new());
-        // The data of a node never changes: another leader is another node.
+        // A node's data never changes: a new leader is a new node.
         self.nodes.retain(|path| {
             let change = match (before.node(path), tree.node(path)) {
                 (None, Some(_)) => Change::Created,
@@ -62,7 +61,7 @@ impl Session {
             }
             let change = if after.is_some() { Change::Children } else { Change::Deleted };
             let event = event(change, path);
-            // Clients wake all watches of a node by one event that it is gone.
+            // One `Deleted` event triggers all of a client's watches on the node.
             if !events.contains(&event) {
                 events.push(event);
             }
@@ -71,7 +70,7 @@ impl Session {
         events
     }
 
-    /// Answers a request; events that it sets free come first.
+    /// Handles a request. Any events that it triggers precede the response.
     pub(super) fn answer(&mut self, call: Call) -> Vec<Reply> {
         let mut replies = Vec::new();
         let outcome = match call.request {
@@ -89,7 +88,7 @@ impl Session {
                 self.set_watches(watches, &mut replies).map(|()| Body::Nothing)
             }
             Request::Sync { path } => Ok(Body::Path(path)),
-            // There is nothing that credentials would open.
+            // Credentials are accepted and ignored, since all nodes are public.
             Request::Ping | Request::Auth | Request::Close => Ok(Body::Nothing),
             Request::Create { path } if self.tree.node(&path).is_some() => {
                 Err(ErrorCode::NodeExists)
@@ -117,7 +116,7 @@ impl Session {
         Ok(node)
     }
 
-    /// Sets a watch. One that can never tell anything is not kept.
+    /// Sets a watch, unless its path can never exist.
     fn watch(&mut self, aspect: Aspect, path: String) -> Result<(), ErrorCode> {
         if !Tree::has_room_for(&path) {
             return Ok(());
@@ -133,7 +132,7 @@ impl Session {
         Ok(())
     }
 
-    /// Watches of an earlier connection: what they would have told meanwhile is told now.
+    /// Restores the watches of an earlier connection, and emits the events that were missed.
     fn set_watches(&mut self, watches: Watches, events: &mut Vec<Reply>) -> Result<(), ErrorCode> {
         let mut tell = |change, path: &str| events.push(event(change, path));
         for path in watches.data {
@@ -150,7 +149,8 @@ impl Session {
         }
         for path in watches.children {
             match self.tree.node(&path) {
-                // Each change of the list has a number of its own, so any other one is news.
+                // Each change of the children has a new `zxid`, so a higher one means a missed
+                // change.
                 Some(node) if node.stat.children_changed > watches.last_zxid => {
                     tell(Change::Children, &path);
                 }

@@ -1,5 +1,5 @@
-//! Sessions against what clients do: read, watch, read again at each event, lose their connection
-//! and go on with another master.
+//! Tests sessions the way clients use them: read, watch, read again on each event, and reconnect to
+//! another master.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -20,7 +20,7 @@ fn watches(last_zxid: i64) -> Watches {
     Watches { last_zxid, ..Watches::default() }
 }
 
-/// The one answer to a request, after what came before it.
+/// Sends a request and returns the preceding events and the response.
 fn ask(session: &mut Session, request: Request) -> (Vec<Event>, Reply) {
     let mut replies = session.answer(Call { xid: 1, request });
     let answer = replies.pop().unwrap();
@@ -102,7 +102,7 @@ fn watches_tell_once() {
 fn nothing_can_be_written() {
     let mut session = Session::new(Mark::default(), Some(&leader(1)));
     for (request, expected) in [
-        // Mesos' own client makes sure that the group is there.
+        // The Mesos client creates the group node first.
         (Request::Create { path: GROUP.to_owned() }, Err(ErrorCode::NodeExists)),
         (Request::Create { path: "/mesos/json.info_".to_owned() }, Err(ErrorCode::NoAuth)),
         (Request::Write(2), Err(ErrorCode::NoAuth)),
@@ -119,7 +119,7 @@ fn nothing_can_be_written() {
 #[test]
 fn watches_are_bounded() {
     let mut session = Session::new(Mark::default(), None);
-    // Nothing is kept of a watch on what can never be.
+    // A watch on a path that can never exist is not stored.
     for number in 0..10_000 {
         let answer = ask(&mut session, exists(&format!("/other/{number}"))).1;
         assert_eq!(answer.outcome, Err(ErrorCode::NoNode));
@@ -174,7 +174,7 @@ fn sessions_are_known_to_every_master_of_their_cluster() {
     };
     let (begun, admitted) = realm("c", 1).admit(&connect(7 << 32, 0, &[0; 16]), 42);
     assert_eq!((begun.session_id, begun.timeout_ms), (42, 10_000));
-    assert_eq!(admitted.unwrap().mark, Mark::default(), "nobody here has shown it anything yet");
+    assert_eq!(admitted.unwrap().mark, Mark::default(), "a new session ignores the client's zxid");
 
     let again = connect(3 << 32 | 1, 42, &begun.password);
     let (known, admitted) = realm("c", 1).admit(&again, 43);
@@ -190,8 +190,7 @@ fn sessions_are_known_to_every_master_of_their_cluster() {
     assert_eq!(admitted, None);
 }
 
-/// A client that watches the list as clients do, and takes a name that it took last for no news, as
-/// pymesos does.
+/// A client that watches the children and, like pymesos, ignores the name it saw last.
 #[derive(Debug, Default)]
 struct Client {
     last_zxid: i64,
@@ -219,12 +218,12 @@ impl Client {
     }
 }
 
-/// What happens in a life of the client.
+/// One step of the property test.
 #[derive(Debug, Clone)]
 enum Step {
-    /// A master sees the leader of this term after the last one it saw, or none.
+    /// A master sees a leader this many terms after its last one, or no leader.
     Sees(usize, Option<u64>),
-    /// The connection is lost, and another one made to this master.
+    /// The client reconnects to this master.
     Moves(usize),
 }
 
@@ -237,8 +236,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Whatever masters see and however often the client moves: it follows the leader that its
-    /// master knows, unless it has heard of a later one.
+    /// After any leader changes and reconnects, the client follows its master's leader, unless it
+    /// has seen a later term.
     #[test]
     fn a_client_that_watches_knows_who_leads(steps in vec(step(), 0..40), sets_watches: bool) {
         let mut newest = [1; 3];
@@ -260,7 +259,7 @@ proptest! {
                     session = Session::new(Mark::from_zxid(client.last_zxid), masters[at].as_ref());
                     let children = vec![GROUP.to_owned()];
                     let again = Watches { children, ..watches(client.last_zxid) };
-                    // kazoo reads anew, Mesos' client sets its watches anew.
+                    // kazoo reads again, while the Mesos client restores its watches.
                     let set = Request::SetWatches(again);
                     let is_up_to_date = sets_watches && ask(&mut session, set).0.is_empty();
                     if !is_up_to_date {

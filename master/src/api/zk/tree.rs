@@ -1,11 +1,11 @@
-//! The tree as one client sees it. Pure. Must not know requests. Next: `session.rs`.
+//! The node tree as one client sees it.
 //!
-//! Clients take it that a node that went does not come back under its name, because ZooKeeper
-//! counts on for ever: pymesos, told that nobody leads and then of the leader it had before, stays
-//! without one. But a master may lose sight of a leader and find it again, and another master may
-//! never have lost it. So the number in the name is made of the leader's term and of how often
-//! *this* client has seen it go. That is its [`Mark`], and the client carries it along itself: it
-//! is the `zxid` of the protocol, which clients say when they connect.
+//! Clients assume that a deleted node never returns under the same name, because ZooKeeper's
+//! sequence numbers only grow. pymesos stays leaderless if it sees no leader and then the previous
+//! node again. But one master may lose contact with the leader and regain it while another never
+//! does. The node's number therefore combines the leader's term with the number of times this
+//! client saw the leader disappear. That pair, the `TreeVersion`, is encoded in the `zxid`, which
+//! clients send when they reconnect.
 
 use bytes::Bytes;
 use proto::zk::Stat;
@@ -16,15 +16,15 @@ const ROOT: &str = "/";
 const GROUP_NAME: &str = "mesos";
 /// The node that clients watch.
 const GROUP: &str = "/mesos";
-/// What Mesos calls the nodes of its masters, before the number.
+/// The prefix of Mesos master node names.
 const LABEL: &str = "json.info_";
 
-/// How often a leader can go and come back in a client's eyes before a number is used again.
+/// The number of times a leader can reappear for a client before a node number is reused.
 const RETURNS: i64 = 100;
-/// Clients read the number in a name as a signed one of 32 bits.
+/// Clients parse the node number as a signed 32-bit integer.
 const NUMBERS: i64 = 1 << 31;
 
-/// The leader as clients are told of it.
+/// The leader as published to clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Leader {
     pub(super) term: Term,
@@ -32,8 +32,8 @@ pub(super) struct Leader {
     pub(super) info: Bytes,
 }
 
-/// How much a client has seen: the newest term of which it saw the leader, and how often that one
-/// came or went. An odd count means that it is there.
+/// A client's position: the newest term whose leader it saw, and how often that leader appeared or
+/// disappeared. An odd count means that the leader is present.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Mark {
     term: u32,
@@ -41,7 +41,7 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// What a client says when it connects.
+    /// Decodes the `zxid` that a client sends when it connects.
     pub(super) fn from_zxid(zxid: i64) -> Self {
         let halves = u64::try_from(zxid).map(|zxid| (zxid >> 32, zxid & u64::from(u32::MAX)));
         let (term, changes) = halves.unwrap_or_default();
@@ -49,7 +49,7 @@ impl Mark {
         Self { term: half(term), changes: half(changes) }
     }
 
-    /// What a client is told, and remembers. It never sinks.
+    /// Encodes the version as a `zxid`, which never decreases.
     pub(super) fn zxid(self) -> i64 {
         i64::from(self.term) << 32 | i64::from(self.changes)
     }
@@ -58,7 +58,7 @@ impl Mark {
         self.changes % 2 == 1
     }
 
-    /// What the client has seen once it was shown the leader of `term`, or that there is none.
+    /// Returns the version after the client sees the leader of `term`, or no leader.
     fn after(self, term: Option<u32>) -> Self {
         match term {
             Some(term) if term > self.term => Self { term, changes: 1 },
@@ -68,7 +68,7 @@ impl Mark {
         }
     }
 
-    /// Name of the leader's node.
+    /// Returns the name of the leader's node, if there is a leader.
     fn name(self) -> Option<String> {
         let returns = i64::from(self.changes / 2) % RETURNS;
         let number = (i64::from(self.term) * RETURNS + returns) % NUMBERS;
@@ -88,13 +88,13 @@ pub(super) struct Node {
 #[derive(Debug, Clone)]
 pub(super) struct Tree {
     mark: Mark,
-    /// The leader's node: its name, and what stands in it.
+    /// The name and data of the leader's node.
     leader: Option<(String, Bytes)>,
 }
 
 impl Tree {
-    /// What a client sees next that has seen `mark`. A leader of an earlier term than the client
-    /// knows is not shown: this master has yet to hear of the newer one.
+    /// Returns the next tree for a client at `version`. A leader from an earlier term than the
+    /// client has seen is hidden, since this master is behind.
     pub(super) fn after(mark: Mark, leader: Option<&Leader>) -> Self {
         let term = |leader: &Leader| u32::try_from(leader.term.0).unwrap_or(u32::MAX >> 1);
         let leader = leader.filter(|leader| term(leader) >= mark.term);
@@ -106,7 +106,7 @@ impl Tree {
         self.mark
     }
 
-    /// The node at a path.
+    /// Returns the node at a path.
     pub(super) fn node(&self, path: &str) -> Option<Node> {
         let names = || self.leader.iter().map(|(name, _)| name.clone()).collect();
         let leader = || self.leader.as_ref().filter(|(name, _)| Some(name.as_str()) == child(path));
@@ -124,7 +124,7 @@ impl Tree {
         Some(Node { data, children, stat })
     }
 
-    /// Whether a node can ever stand at a path.
+    /// Returns whether a node can ever exist at a path.
     pub(super) fn has_room_for(path: &str) -> bool {
         let number = child(path).and_then(|name| name.strip_prefix(LABEL));
         let is_number = |text: &str| text.len() == 10 && text.bytes().all(|b| b.is_ascii_digit());
@@ -132,7 +132,7 @@ impl Tree {
     }
 }
 
-/// The name of a node right below the group.
+/// Returns the part of a path below the group node.
 fn child(path: &str) -> Option<&str> {
     path.strip_prefix(GROUP)?.strip_prefix('/')
 }

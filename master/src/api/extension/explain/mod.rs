@@ -1,7 +1,8 @@
-//! EXPLAIN (contract, extensions): why a reservation, a volume or an offer does not come about,
-//! agent by agent, each with the first check that fails. Asks the checks of the real call and of
-//! the allocator, and tells what the reader may see. Must not decide anything. Next:
-//! `explain/offers.rs`.
+//! EXPLAIN: reports, per agent, the first check that prevents a reservation, volume or offer. It
+//! runs the same checks as the real call and the allocator, changes nothing, and omits anything the
+//! caller may not view.
+//!
+//! This file explains operations; `offers.rs` explains offers.
 
 mod offers;
 
@@ -29,12 +30,12 @@ use crate::state::codec::encoded_bytes;
 use crate::state::operations::explain::Explained;
 use crate::state::{Agent, AgentStatus, Rejection};
 
-/// Operations that are tried on each agent: enough for a reservation and the volumes on it.
+/// The maximum number of operations to try: enough for a reservation and its volumes.
 const OPERATIONS_MAX: usize = 16;
-/// Their encoded size. They are tried on every agent, and each finding may repeat them.
+/// The maximum encoded size of the operations. Each agent's finding may repeat them.
 const OPERATIONS_BYTES_MAX: u64 = 64 << 10;
 
-/// Answers the call.
+/// Handles EXPLAIN.
 pub(crate) async fn call(
     app: &App,
     incoming: &Incoming,
@@ -60,7 +61,7 @@ pub(crate) async fn call(
     Ok(Response { r#type: Some(Type::Explain.into()), explain, ..Response::default() })
 }
 
-/// The agents on record, or the one that is asked about.
+/// Returns the requested agent, or all known agents.
 fn agents<'a>(view: &'a View, only: Option<&v1::AgentId>) -> Result<Vec<&'a Agent>, Failure> {
     let is_meant = |agent: &&Agent| only.is_none_or(|id| id.value == agent.id.as_str());
     let agents: Vec<&Agent> = view.state.agents().filter(is_meant).collect();
@@ -89,12 +90,12 @@ fn wanted(operations: Vec<offer::Operation>) -> Result<Vec<Operation>, Failure> 
     match operations.iter().all(is_wish) {
         true => Ok(operations),
         false => Err(Failure::bad_request(
-            "Expecting RESERVE and CREATE only: others are tried on their agent by ?dry_run=true",
+            "Expecting RESERVE and CREATE only: check other operations with ?dry_run=true",
         )),
     }
 }
 
-/// What each agent would answer to the operations.
+/// Checks the operations against each agent.
 async fn explain(
     app: &App,
     incoming: &Incoming,
@@ -104,7 +105,7 @@ async fn explain(
 ) -> Result<Vec<Finding>, Failure> {
     let Some(first) = agents.first() else { return Ok(Vec::new()) };
     if let Err(failure) = permitted(app, incoming, &first.id, &operations).await {
-        // It is so on every agent, and the real call would look no further.
+        // These failures apply to every agent, and the real call would stop here too.
         return match failure.status() {
             StatusCode::FORBIDDEN => Ok(vec![refused(Check::Permission, &failure)]),
             StatusCode::INSUFFICIENT_STORAGE => Ok(vec![refused(Check::MasterDisk, &failure)]),
@@ -117,9 +118,9 @@ async fn explain(
             None => Finding::default(),
             Some(explained) => told(explained, &viewer)?,
         };
-        // The real call has Mesos' words for it, as if there were no such agent.
+        // The real call uses Mesos' "no agent found" text here, which would mislead.
         if !agent.is_counted() && finding.check == Some(Check::Agent.into()) {
-            finding.message = Some(format!("Agent {} takes no calls until it is back", agent.id));
+            finding.message = Some(format!("Agent {} accepts no calls until it is back", agent.id));
             finding.hint = Some("Bring it back, or choose another agent".to_owned());
         }
         Ok(of_agent(view, &viewer, agent, finding))
@@ -127,7 +128,7 @@ async fn explain(
     findings.collect()
 }
 
-/// Whether the caller might make the real call at all, wherever it went.
+/// Runs the checks that do not depend on the agent: validation, authorization and disk space.
 async fn permitted(
     app: &App,
     incoming: &Incoming,
@@ -142,8 +143,7 @@ async fn permitted(
     disk_full::check(app, operations)
 }
 
-/// A refusal as a finding. What is wrong with the request itself is no agent's matter, and the
-/// answer to all of it.
+/// Converts a rejection into a finding. A rejection of the request itself fails the whole call.
 fn told(explained: Explained, viewer: &Viewer<'_>) -> Result<Finding, Failure> {
     let Explained { rejection, reserved } = explained;
     let check = check(&rejection);
@@ -155,12 +155,12 @@ fn told(explained: Explained, viewer: &Viewer<'_>) -> Result<Finding, Failure> {
     let reserved = reserved.map(ToString::to_string).collect();
     let mut finding = Finding { reserved, ..refused(check, &failure) };
     if lies_under_volumes {
-        finding.hint = Some("Reserve more disk: volumes lie on the rest".to_owned());
+        finding.hint = Some("Reserve more disk: volumes use the rest".to_owned());
     }
     Ok(finding)
 }
 
-/// Which check of an agent says this; none when it is one of the request.
+/// Returns the per-agent check behind a rejection, or `None` if the request itself is invalid.
 fn check(rejection: &Rejection) -> Option<Check> {
     match rejection.root() {
         Rejection::UnknownAgent { .. }
@@ -173,7 +173,7 @@ fn check(rejection: &Rejection) -> Option<Check> {
     }
 }
 
-/// What the real call would be answered.
+/// Builds a finding from the error that the real call would return.
 fn refused(check: Check, failure: &Failure) -> Finding {
     let Report { message, wanted, available, blocked_by, hint, .. } = failure.full_report();
     Finding {
@@ -187,7 +187,7 @@ fn refused(check: Check, failure: &Failure) -> Finding {
     }
 }
 
-/// A finding with its agent, and with what is not usual about that.
+/// Adds the agent's identity and any abnormal states to a finding.
 fn of_agent(view: &View, viewer: &Viewer<'_>, agent: &Agent, finding: Finding) -> Finding {
     let (state, info) = (&view.state, &agent.info);
     let mut states = Vec::new();

@@ -1,5 +1,5 @@
-//! Why a framework gets no offers: what the leader's allocator found, in words, without what the
-//! reader may not see. Next: `../legacy.rs`.
+//! Explains why a framework receives no offers: renders the allocator's findings, omitting anything
+//! the caller may not view.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::auth::Viewer;
 use crate::leader::{Refusal, View};
 use crate::state::{Agent, State};
 
-/// What a framework would be offered of each agent in its roles, or in one, and why it is nothing.
+/// Returns, per agent and role, the resources a framework would be offered or the obstacle.
 pub(super) async fn explain(
     app: &App,
     incoming: &Incoming,
@@ -58,7 +58,7 @@ pub(super) async fn explain(
     Ok(told.collect())
 }
 
-/// Puts findings into words for one reader.
+/// Renders allocator findings for one caller.
 struct Teller<'a> {
     state: &'a State,
     viewer: Viewer<'a>,
@@ -71,7 +71,7 @@ impl Teller<'_> {
             Measure::Nothing => Told { available: free, ..Told::default() },
             Measure::Refusal(left) => {
                 let left = Duration::from_secs(left.as_secs() + 1);
-                let blocked_by = vec![format!("a refusal for {left:?} more")];
+                let blocked_by = vec![format!("a decline filter for another {left:?}")];
                 Told { available: free, blocked_by, ..Told::default() }
             }
             Measure::Quota(bounds) => self.quota(&finding.role, free, bounds),
@@ -97,7 +97,7 @@ impl Teller<'_> {
         }
     }
 
-    /// What is free is wanted, and available what quota leaves of it.
+    /// Renders a quota finding: `wanted` is the free resources, `available` the quota headroom.
     fn quota(&self, role: &Role, free: Vec<String>, bounds: &[Bound]) -> Told {
         let top = role.ancestors().last().unwrap_or_else(|| role.clone());
         if !self.viewer.sees_quota(top.as_str()) {
@@ -111,8 +111,7 @@ impl Teller<'_> {
                 blocked_by.push(text);
             }
             if missing.is_positive() {
-                let text =
-                    format!("guarantees that miss {kind}:{missing}, with {kind}:{open} free");
+                let text = format!("unmet guarantees of {kind}:{missing}, with {kind}:{open} free");
                 blocked_by.push(text);
             }
         }
@@ -120,7 +119,7 @@ impl Teller<'_> {
         Told { wanted: free, available: left.collect(), blocked_by, ..Told::default() }
     }
 
-    /// Who has what; reservations are told by themselves.
+    /// Describes who holds which resources. Reservations are reported separately.
     fn taken(&self, agent: Option<&Agent>, (taker, part): &(Taker, Resources)) -> Vec<String> {
         let holders = match taker {
             Taker::Tasks(id) => vec![(format!("tasks of {}", self.name(id)), part.clone())],
@@ -144,7 +143,8 @@ impl Teller<'_> {
     }
 }
 
-/// What keeps something of an agent from all offers. To the allocator these are all the same.
+/// Breaks down the resources withheld from all offers. The allocator does not distinguish these
+/// causes.
 fn kept_back(agent: &Agent) -> Vec<(String, Resources)> {
     let mut holders = vec![
         ("unconfirmed operations".to_owned(), agent.unconfirmed()),
@@ -161,7 +161,7 @@ fn amounts(quantities: &Quantities) -> String {
     amounts.join(";")
 }
 
-/// The check of the answer that an obstacle belongs to.
+/// Maps an obstacle to the check reported in the response.
 const fn check(obstacle: Obstacle) -> Check {
     match obstacle {
         Obstacle::Disconnected | Obstacle::Suppressed => Check::Framework,

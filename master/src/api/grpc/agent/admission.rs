@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::leader::Handle;
 use crate::state::command::SourceAddr;
 
-/// The checks that an agent passes before the leader hears of it.
+/// The checks that an agent must pass before its messages reach the leader.
 pub(super) struct Admission {
     handle: Handle,
     authenticator: Authenticator,
@@ -33,7 +33,7 @@ impl Admission {
         }
     }
 
-    /// The principal of a new session.
+    /// Authenticates a new session and returns its principal.
     pub(super) async fn authenticate(
         &self,
         source: &SourceAddr,
@@ -41,7 +41,7 @@ impl Admission {
         header: Option<&str>,
     ) -> Result<Option<Principal>, Status> {
         if self.wants_certificates && !has_certificate {
-            let reason = "an agent must show a certificate (--tls-cert)";
+            let reason = "an agent must present a certificate (--tls-cert)";
             return Err(self.deny(source, None, reason));
         }
         self.authenticator.agent(header).await.map_err(|_| {

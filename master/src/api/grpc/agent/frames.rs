@@ -1,7 +1,8 @@
-//! The messages of an agent's stream as gRPC frames them: a byte that says "not compressed", the
-//! length in four, most significant first, and the message. Between two messages nothing is held.
-//! The library's streams keep the largest buffer that they ever needed, each way, and there is a
-//! stream for each agent. Must not know what is said. Next: `queue.rs`.
+//! gRPC framing for agent streams: a compression flag (always 0), a big-endian 32-bit length and
+//! the message.
+//!
+//! No buffer is retained between messages. tonic's streams keep the largest buffer they ever needed
+//! in each direction, which is too much with one stream per agent.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -20,23 +21,23 @@ use tonic::Status;
 
 use crate::leader::Fenced;
 
-/// Bytes before each message.
+/// The size of a frame header.
 const HEAD_BYTES: usize = 5;
-/// Largest message of an agent: its registration holds everything that it declares.
+/// The maximum size of an agent message. A registration contains everything the agent declares.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// Bytes of waiting messages that are sent as one.
+/// Queued messages are coalesced until they reach this size.
 const JOINED_BYTES: usize = 32 << 10;
 
-/// What has come of a stream and is no whole message yet.
+/// Buffers inbound bytes until they form a complete message.
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
     rest: BytesMut,
 }
 
-/// Why nothing further can be read of a stream.
+/// A framing error that ends the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(super) enum BadFrame {
-    #[error("a message is compressed, which was not agreed")]
+    #[error("compressed messages are not supported")]
     Compressed,
     #[error("a message has {bytes} bytes, more than {MESSAGE_BYTES_MAX}")]
     TooLong { bytes: usize },
@@ -52,12 +53,12 @@ impl From<BadFrame> for Status {
 }
 
 impl Inbound {
-    /// Takes the next bytes of the stream.
+    /// Appends bytes received from the stream.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.rest.extend_from_slice(bytes);
     }
 
-    /// The next message, once all of it has come.
+    /// Returns the next message once it is complete.
     pub(super) fn pop(&mut self) -> Result<Option<Bytes>, BadFrame> {
         let Some(mut head) = self.rest.get(..HEAD_BYTES) else { return Ok(None) };
         if head.get_u8() != 0 {
@@ -73,17 +74,17 @@ impl Inbound {
         self.rest.advance(HEAD_BYTES);
         let message = self.rest.split_to(bytes).freeze();
         if self.rest.is_empty() {
-            // The memory goes with the message.
+            // Let the buffer be freed with the message.
             self.rest = BytesMut::new();
         }
         Ok(Some(message))
     }
 }
 
-/// The answer to an agent's call: what the leader says until it ends the session, then a status.
+/// The response body of a session: the leader's messages, then a status trailer.
 pub(super) struct Outbound {
     messages: mpsc::Receiver<Fenced>,
-    /// Why the session was forbidden, if it was. None once the status is sent.
+    /// Yields the error status if the session was rejected. `None` once the trailer is sent.
     reason: Option<oneshot::Receiver<Status>>,
 }
 
@@ -92,7 +93,7 @@ impl Outbound {
         Self { messages, reason: Some(reason) }
     }
 
-    /// The messages that wait, framed; none when the last one is sent.
+    /// Returns the queued messages, framed, or `None` when the channel is closed.
     fn poll_messages(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let Some(first) = ready!(self.messages.poll_next_unpin(context)) else {
             return Poll::Ready(None);
@@ -132,8 +133,8 @@ fn append(message: &impl Message, out: &mut Vec<u8>) {
     let bytes = message.encoded_len();
     out.reserve(HEAD_BYTES + bytes);
     out.put_u8(0);
-    out.put_u32(u32::try_from(bytes).expect("the leader cuts what it says into small messages"));
-    message.encode(out).expect("a list grows as needed");
+    out.put_u32(u32::try_from(bytes).expect("the leader's messages are far below 4 GiB"));
+    message.encode(out).expect("a Vec grows as needed");
 }
 
 #[cfg(test)]
@@ -149,7 +150,7 @@ mod tests {
 
     use super::*;
 
-    /// The messages of a stream that comes in pieces of this size, up to its first fault.
+    /// Decodes a stream delivered in chunks of `piece` bytes, up to the first error.
     fn read(stream: &[u8], piece: usize) -> (Vec<Bytes>, Option<BadFrame>) {
         let (mut inbound, mut messages) = (Inbound::default(), Vec::new());
         for piece in stream.chunks(piece) {

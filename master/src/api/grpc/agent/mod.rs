@@ -1,5 +1,9 @@
-//! The agents' gRPC edge: authentication, and messages between a stream and its session. Must
-//! not decide anything about what is said. Next: `grpc/frames.rs`, `grpc/queue.rs`.
+//! The gRPC service for agents. It authenticates a session and passes messages between the stream
+//! and the leader without interpreting them.
+//!
+//! - `admission.rs`: authentication and authorization
+//! - `frames.rs`: gRPC message framing, with a limit of 16 MiB per message
+//! - `queue.rs`: staggers reconnects after a failover
 
 mod admission;
 mod frames;
@@ -36,12 +40,12 @@ use crate::state::command::SourceAddr;
 
 /// The one method of the service.
 const SESSION: &str = "/holdfast.agent.AgentService/Session";
-/// How long an agent waits for a leader to be known, well below its own patience.
+/// How long a session request waits for a leader. Well below the agent's own timeout.
 const ELECTION_TIME_MAX: Duration = Duration::from_millis(250);
-/// Metadata that names the leader to who asked another master.
+/// The metadata key with which a follower returns the leader's address.
 pub(crate) const LEADER: &str = "holdfast-leader";
 
-/// Metadata that tells an agent how many milliseconds to wait when it has lost this session.
+/// The metadata key for the agent's reconnect delay after it loses this session, in milliseconds.
 const RETURN_AFTER: &str = "holdfast-return-after-ms";
 
 /// `holdfast.agent.AgentService`, on which agents open their sessions.
@@ -64,7 +68,7 @@ impl Agents {
         }
     }
 
-    /// Answers a call of the service.
+    /// Handles a call to the service.
     pub(crate) async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         match request.uri().path() {
             SESSION => self.session(request).await.unwrap_or_else(Status::into_http),
@@ -100,18 +104,18 @@ impl Agents {
         let mut response = Response::new(Body::new(Outbound::new(messages, forbidden)));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         let mut wait_ms = HeaderValue::from(wait_ms);
-        // No other answer has the same: HTTP/2 is not to keep it in its table.
+        // The value differs between responses, so keep it out of the HPACK table.
         wait_ms.set_sensitive(true);
         response.headers_mut().insert(RETURN_AFTER, wait_ms);
         Ok(response)
     }
 
-    /// While nobody leads, agents wait here for the end of the election instead of asking again
-    /// and again: there are many of them, and the election needs the processors too.
+    /// Succeeds if this master is the leader. During an election it waits briefly, so that many
+    /// retrying agents do not take CPU from the election.
     async fn leads(&self) -> Result<(), Status> {
         let mut changes = self.handle.leadership_changes();
         let known = changes.wait_for(|leadership| *leadership != Leadership::Unknown);
-        // Nobody by then, or the master stops: either is said below.
+        // A timeout or shutdown is handled by the match below.
         drop(timeout(ELECTION_TIME_MAX, known).await);
         match self.handle.leadership() {
             Leadership::Leading { .. } => Ok(()),
@@ -128,19 +132,19 @@ impl Agents {
     }
 }
 
-/// The agent's half of a stream.
+/// The inbound half of an agent's stream.
 struct Reader {
     body: Incoming,
     inbound: Inbound,
     principal: Option<Principal>,
     source: SourceAddr,
     admission: Arc<Admission>,
-    /// Where the reason goes when a message is forbidden or cannot be decoded.
+    /// Receives the closing status when a message is forbidden or cannot be decoded.
     forbid: Option<oneshot::Sender<Status>>,
     _place: Place,
 }
 
-/// What the agent says, until it ends the stream, says what has no meaning, or is forbidden.
+/// Yields the agent's messages until the stream ends or a message is invalid or forbidden.
 impl Stream for Reader {
     type Item = Box<AgentMessage>;
 
@@ -156,14 +160,14 @@ impl Stream for Reader {
                 status
             }
         };
-        // The receiver is gone only when the stream is.
+        // The receiver is dropped only with the stream.
         drop(self.forbid.take().map(|forbid| forbid.send(status)));
         Poll::Ready(None)
     }
 }
 
 impl Reader {
-    /// The bytes of the next message; none when the stream has ended.
+    /// Returns the bytes of the next message, or `None` at the end of the stream.
     fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
             if let Some(popped) = self.inbound.pop().transpose() {
@@ -177,36 +181,36 @@ impl Reader {
         }
     }
 
-    /// Only a registration needs a permission; what follows is about the same agent.
+    /// Authorizes a registration. Later messages concern the same agent and need no check.
     fn admits(&self, message: &AgentMessage) -> Result<(), Status> {
         let AgentMessage::Register(registration) = message else { return Ok(()) };
         self.admission.authorize(&self.source, self.principal.as_ref(), registration)
     }
 }
 
-/// What a message means. Skipping one would hide a gap: without a meaning the stream ends, and
-/// the agent starts over.
+/// Converts a wire message. An invalid one ends the stream and the agent reconnects, since skipping
+/// it would hide a gap.
 fn understood(envelope: AgentEnvelope) -> Option<Box<AgentMessage>> {
     let message = AgentMessage::try_from(envelope).map(Box::new);
-    message.map_err(|error| tracing::warn!(%error, "an agent sent what has no meaning")).ok()
+    message.map_err(|error| tracing::warn!(%error, "an agent sent an invalid message")).ok()
 }
 
 fn broke(error: impl std::error::Error) {
-    tracing::debug!(%error, "an agent's stream broke");
+    tracing::debug!(%error, "agent stream failed");
 }
 
-/// The credential that a call presents, if any.
+/// Returns the call's `authorization` header, if any.
 pub(crate) fn authorization(metadata: &MetadataMap) -> Result<Option<String>, Status> {
     let header = metadata.get("authorization").map(|value| value.to_str().map(str::to_owned));
     header.transpose().map_err(|_| unauthenticated())
 }
 
-/// What is said to whoever did not prove who they are.
+/// Returns the status for a failed authentication.
 pub(crate) fn unauthenticated() -> Status {
     Status::unauthenticated("missing or wrong credential")
 }
 
-/// Who calls: the HTTP edge says so in a request's extensions.
+/// Returns the client address that the server put in the request extensions.
 pub(crate) fn source(extensions: &Extensions) -> SourceAddr {
     extensions.get::<SourceAddr>().cloned().unwrap_or_else(|| SourceAddr("unknown".into()))
 }

@@ -1,6 +1,6 @@
-//! The order in which agents come to the next leader. Tens of thousands that come at once wait so
-//! long that they give up and ask again. So each open session has a place, and its agent is told
-//! beforehand how long to let others pass when it loses that session. Next: `../http/mod.rs`.
+//! Staggers agent reconnects after a failover. If tens of thousands connect at once, they time out
+//! and retry. Each open session therefore holds a slot, which sets the delay that its agent waits
+//! after losing the session.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// Agents that come back in each millisecond.
+/// The number of agents that reconnect per millisecond.
 const AGENTS_PER_MS: u64 = 4;
 
-/// The places of all open sessions.
+/// The reconnect slots of all open sessions.
 #[derive(Debug)]
 pub(super) struct Queue {
-    /// All have had their turn after so many milliseconds, however many they are.
+    /// The upper bound on the delay. Slots beyond it wrap around.
     length_ms: u64,
     places: Mutex<Places>,
 }
@@ -25,7 +25,7 @@ struct Places {
     vacant: BTreeSet<u64>,
 }
 
-/// One place, until it is dropped.
+/// A slot that is released on drop.
 #[derive(Debug)]
 pub(super) struct Place {
     number: u64,
@@ -33,14 +33,14 @@ pub(super) struct Place {
 }
 
 impl Queue {
-    /// It is through a little before `ping_timeout`, after which the log says of an agent that it
-    /// is away.
+    /// Creates a queue whose delays end shortly before `ping_timeout`, after which an agent is
+    /// marked away.
     pub(super) fn new(ping_timeout: Duration) -> Arc<Self> {
         let length_ms = u64::try_from(ping_timeout.as_millis() * 5 / 6).unwrap_or(u64::MAX).max(1);
         Arc::new(Self { length_ms, places: Mutex::default() })
     }
 
-    /// The first place that nobody has.
+    /// Takes the lowest free slot.
     pub(super) fn join(self: &Arc<Self>) -> Place {
         let mut places = self.places.lock();
         let number = places.vacant.pop_first().unwrap_or(places.made);
@@ -50,7 +50,7 @@ impl Queue {
 }
 
 impl Place {
-    /// Milliseconds from the loss of the session to its agent's turn.
+    /// Returns the reconnect delay in milliseconds.
     pub(super) fn wait_ms(&self) -> u64 {
         self.number / AGENTS_PER_MS % self.queue.length_ms
     }
@@ -73,6 +73,6 @@ mod tests {
         let waits = [0, 3, 4, 49_999, 50_004].map(|number| places[number].wait_ms());
         assert_eq!(waits, [0, 0, 1, 12_499, 1]);
         places.swap_remove(400);
-        assert_eq!(queue.join().wait_ms(), 100, "a place that is left is taken again");
+        assert_eq!(queue.join().wait_ms(), 100, "a released slot is reused");
     }
 }

@@ -1,7 +1,5 @@
-//! `OperatorService.Execute`: operators' calls in bulk on one stream (contract, extensions). Each
-//! call goes the way of its HTTP sister; this file only turns messages into calls and outcomes
-//! into answers, and keeps what is under way within bounds. Must not decide anything.
-//! Next: `bulk/wire.rs`.
+//! `OperatorService.Execute`: many operator calls on one stream. Each call takes the same path as
+//! its HTTP equivalent. This file limits the calls in flight, and `wire.rs` converts the messages.
 
 mod wire;
 
@@ -33,14 +31,14 @@ use crate::api::write::execute::Outcome;
 use crate::auth::Realm;
 use crate::state::command::SourceAddr;
 
-/// Calls of a stream that may wait for their answers before more are read.
+/// The stream is not read while this many of its calls are in flight.
 const CALLS_UNDER_WAY_MAX: usize = 1_024;
-/// Calls in one message.
+/// The maximum number of calls in one message.
 const CALLS_MAX: usize = 1_024;
-/// Messages with answers that a client has not taken yet.
+/// The maximum number of response messages buffered for a client.
 const ANSWERS_WAITING_MAX: usize = 8;
 
-/// The service for operators' streams.
+/// Creates the operator gRPC service.
 pub(crate) fn service(app: Arc<App>) -> OperatorServiceServer<Operators> {
     OperatorServiceServer::new(Operators { app })
         .max_decoding_message_size(BODY_BYTES_MAX)
@@ -84,14 +82,14 @@ impl OperatorService for Operators {
         let caller = Caller::new(principal.as_ref(), &source);
         let (answers, answered) = mpsc::channel(ANSWERS_WAITING_MAX);
         let serving = serve(Arc::clone(&self.app), caller, request.into_inner(), answers);
-        // Served by whoever takes the answers: it ends with the connection, and rests while the
-        // client takes none.
+        // The response stream drives `serve`, so it stops with the connection and pauses while the
+        // client does not read.
         let serving = stream::once(serving).filter_map(|()| future::ready(None));
         Ok(Response::new(Box::pin(stream::select(ReceiverStream::new(answered), serving))))
     }
 }
 
-/// Who asks, as the HTTP edge knows callers: of calls that insist and of those that do not.
+/// The caller as synthetic HTTP requests, with and without `?force=true`.
 struct Caller {
     plain: Incoming,
     forcing: Incoming,
@@ -110,13 +108,13 @@ impl Caller {
     }
 }
 
-/// What the trail says of a call that was not understood.
+/// The audit log's name for a call that could not be decoded.
 const EXECUTE: &str = "OperatorService.Execute";
 
 type Answers = mpsc::Sender<Result<ExecuteResponse, Status>>;
 
-/// Serves one stream until its client has said all, or this master leads no more; every call
-/// that was read is answered first.
+/// Serves a stream until the client finishes or this master loses leadership. Every call already
+/// read gets its response first.
 async fn serve(
     app: Arc<App>,
     caller: Caller,
@@ -129,7 +127,7 @@ async fn serve(
     let mut lost = std::pin::pin!(lost);
     loop {
         let has_room = end.is_none() && under_way.len() < CALLS_UNDER_WAY_MAX;
-        // Each arm may be dropped: a message that is half there stays in the stream.
+        // All branches are cancel-safe: a partly received message stays in the stream.
         tokio::select! {
             Some(answer) = under_way.next() => {
                 let mut ready = vec![answer];
@@ -152,7 +150,7 @@ async fn serve(
                     }
                     Ok(None) => end = Some(None),
                     Err(status) => {
-                        tracing::debug!(%status, "an operator's stream broke");
+                        tracing::debug!(%status, "operator stream failed");
                         // A client that is still there learns why, e.g. which limit it exceeded.
                         end = Some(Some(status));
                     }
@@ -163,12 +161,13 @@ async fn serve(
         }
     }
     if let Some(Some(status)) = end {
-        // The client may be gone.
+        // The client may have disconnected.
         let _ = answers.send(Err(status)).await;
     }
 }
 
-/// Why the stream ends after a change of leadership; waits a moment for the next leader's name.
+/// Returns the closing status after a leadership change, waiting briefly for the new leader's
+/// address.
 async fn moved(app: &App) -> Status {
     let next = app.gate.hold(None, tokio::time::Instant::now() + HOLD_MAX).await;
     not_leading(&next.unwrap_or(Standing::Nowhere))
@@ -176,7 +175,7 @@ async fn moved(app: &App) -> Status {
 
 fn not_leading(standing: &Standing) -> Status {
     match standing {
-        // Elected again: the client comes back to this master.
+        // This master was re-elected, so the client reconnects here.
         Standing::Here(_) => Status::unavailable("the term has ended"),
         Standing::Nowhere => Status::unavailable("no leader elected"),
         Standing::Elsewhere(advertise) => {
@@ -189,7 +188,7 @@ fn not_leading(standing: &Standing) -> Status {
     }
 }
 
-/// Has one call carried out.
+/// Executes one call.
 async fn answer(app: &App, caller: &Caller, mut call: Call) -> Answer {
     let tag = call.tag;
     let incoming = if call.force { &caller.forcing } else { &caller.plain };
@@ -200,7 +199,7 @@ async fn answer(app: &App, caller: &Caller, mut call: Call) -> Answer {
     };
     let outcome = outcome.unwrap_or_else(|failure| {
         if let Failure::Internal(reason) = &failure {
-            tracing::error!(reason, "a call cannot be answered");
+            tracing::error!(reason, "call failed with an internal error");
         }
         Answered::Refused(wire::refused(&failure))
     });

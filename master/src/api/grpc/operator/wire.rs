@@ -1,5 +1,5 @@
-//! Messages of an operator's stream as what the HTTP edge works on, and back. Form only: it is
-//! refused in the words of the HTTP calls. Next: `../execute.rs`.
+//! Converts between operator stream messages and the types of the HTTP API. Errors have the same
+//! texts as over HTTP.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::api::request::options::{Earnest, Options, Wait};
 use crate::api::write::admission::Asked;
 use crate::leader;
 
-/// What goes with a call, but for the versions that it was made on.
+/// Returns a call's options, except its version preconditions.
 pub(super) fn options(call: &Call) -> Result<Options, Failure> {
     let wait = call.wait_checkpointed_ms.map(Duration::from_millis);
     let earnest = if call.dry_run { Earnest::DryRun } else { Earnest::Real };
@@ -31,7 +31,7 @@ pub(super) fn options(call: &Call) -> Result<Options, Failure> {
     })
 }
 
-/// One operation with its agent.
+/// Decodes one operation and its agent id.
 pub(super) fn asked(operation: Operation) -> Result<Asked, Failure> {
     let agent_id = agent_id(operation.agent_id)?;
     let wire = proto::json::decode_binary::<offer::Operation>(&operation.operation)
@@ -39,7 +39,7 @@ pub(super) fn asked(operation: Operation) -> Result<Asked, Failure> {
     Ok((agent_id, convert::operation::from_wire(wire)?))
 }
 
-/// The operations of a transaction.
+/// Decodes the operations of a transaction.
 pub(super) fn members(operations: Vec<Operation>) -> Result<Vec<Asked>, Failure> {
     transaction::check_count(operations.len())?;
     let members = operations.into_iter().enumerate().map(|(position, operation)| {
@@ -48,13 +48,13 @@ pub(super) fn members(operations: Vec<Operation>) -> Result<Vec<Asked>, Failure>
     members.collect()
 }
 
-/// The versions that a transaction was made on.
+/// Returns the version preconditions of a transaction.
 pub(super) fn versions(call: &Call) -> Result<BTreeMap<AgentId, u64>, Failure> {
     let versions = call.if_versions.iter();
     versions.map(|(id, version)| Ok((agent_id(id.clone())?, *version))).collect()
 }
 
-/// The version that an operation on this agent was made on.
+/// Returns the version precondition of a single operation on this agent.
 pub(super) fn only_version(call: &Call, agent_id: &AgentId) -> Result<Option<u64>, Failure> {
     match versions(call)? {
         mut versions if versions.len() <= 1 => {
@@ -90,15 +90,15 @@ pub(super) fn transacted(accepted: leader::TransactionAccepted) -> TransactionAc
     }
 }
 
-/// The JSON of a dry run as it is.
+/// Returns the JSON body of a dry run unchanged.
 pub(super) async fn dry_run(response: Response) -> Result<Answered, Failure> {
-    let broken = || Failure::Internal("the answer to a dry run cannot be read".to_owned());
+    let broken = || Failure::Internal("cannot read the dry-run response".to_owned());
     let body = response.into_body().collect().await.map_err(|_| broken())?;
     let text = String::from_utf8(body.to_bytes().into()).map_err(|_| broken())?;
     Ok(Answered::DryRun(text))
 }
 
-/// A refusal in the JSON form's words.
+/// Converts an error, with the same fields as its JSON form.
 pub(super) fn refused(failure: &Failure) -> Refused {
     let report = failure.full_report();
     Refused {
@@ -116,7 +116,7 @@ pub(super) fn refused(failure: &Failure) -> Refused {
     }
 }
 
-/// The status that the HTTP call would have.
+/// Returns the status code that the HTTP call would have.
 pub(super) fn status(outcome: &Answered) -> StatusCode {
     match outcome {
         Answered::Accepted(_) | Answered::Transaction(_) => StatusCode::ACCEPTED,

@@ -1,5 +1,5 @@
-//! Events as they are told: some at a time, printed once for each audience, and shared by all who
-//! belong to it. Must not know who listens. Next: `encode.rs`.
+//! Batches of events. Each batch is encoded once per audience, and all subscribers in that audience
+//! share the bytes.
 
 use std::sync::Arc;
 
@@ -16,16 +16,16 @@ use crate::auth::{Authorizer, InForce, Viewer};
 use crate::history::{Place, Record};
 use crate::state::operations::OperationRecord;
 
-/// Which events a client knows.
+/// The event types that a client understands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Vocabulary {
-    /// Those of Mesos.
+    /// Only Mesos events.
     Mesos,
-    /// Ours too, and the place of each.
+    /// Holdfast events too, each with its cursor.
     Full,
 }
 
-/// Who listens, and how.
+/// A subscriber's principal and encoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Listener {
     pub(super) media: Media,
@@ -34,16 +34,16 @@ pub(super) struct Listener {
     pub(super) principal: Option<Principal>,
 }
 
-/// Those who read the same bytes. It does not outlive a change of the lists.
+/// Subscribers that receive identical bytes. An ACL change creates new audiences.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Audience {
-    /// Without a principal where everybody sees everything.
+    /// The shared profile. It has no principal if there are no ACLs.
     like: Listener,
     lists: InForce,
 }
 
 impl Listener {
-    /// With whom it reads now.
+    /// Returns this subscriber's audience under the current ACLs.
     pub(super) fn audience(&self, authorizer: &Authorizer) -> Audience {
         let lists = authorizer.in_force();
         let principal = self.principal.clone().filter(|_| !lists.is_none());
@@ -51,25 +51,25 @@ impl Listener {
     }
 }
 
-/// An event with what of the state belongs to it.
+/// An event with the state needed to encode it.
 pub(super) struct Told {
     pub(super) record: Record,
-    /// The operation that it names.
+    /// The operation that the event refers to.
     pub(super) operation: Option<Arc<OperationRecord>>,
-    /// What its framework uses.
+    /// The resources allocated to the event's framework.
     pub(super) allocated: Resources,
 }
 
-/// Events that follow each other; at least one.
+/// One or more consecutive events.
 pub(super) struct Batch {
     told: Vec<Told>,
     texts: Mutex<Texts>,
 }
 
-/// The records of a batch by audience.
+/// The encoded records of a batch, by audience.
 enum Texts {
     Kept(Vec<(Audience, Bytes)>),
-    /// Too old: the few who still want them print them for themselves.
+    /// The batch is too old to cache. Lagging subscribers encode it on demand.
     Forgotten,
 }
 
@@ -78,12 +78,12 @@ impl Batch {
         Self { told, texts: Mutex::new(Texts::Kept(Vec::new())) }
     }
 
-    /// The places of its first event and of its last one.
+    /// Returns the cursors of the first and last event.
     pub(super) fn reach(&self) -> (Place, Place) {
         (self.told[0].record.place, self.told[self.told.len() - 1].record.place)
     }
 
-    /// The records of all its events that are for an audience.
+    /// Returns the records of all events visible to an audience.
     pub(super) fn text(&self, audience: &Audience) -> Bytes {
         let mut texts = self.texts.lock();
         let Texts::Kept(kept) = &mut *texts else {
@@ -98,13 +98,13 @@ impl Batch {
         text
     }
 
-    /// The same of those behind a place, for one who goes on in the middle.
+    /// Encodes the events after a cursor, for a subscriber that resumes inside the batch.
     pub(super) fn text_after(&self, place: Place, audience: &Audience) -> Bytes {
         let begin = self.told.partition_point(|told| told.record.place <= place);
         print(&self.told[begin..], audience)
     }
 
-    /// Gives the memory of its texts back.
+    /// Drops the cached records.
     pub(super) fn forget_texts(&self) {
         *self.texts.lock() = Texts::Forgotten;
     }

@@ -1,5 +1,4 @@
-//! Events as wire messages, as far as a reader may see them (spec §5.4). Pure. Must not know in
-//! which encoding they go out. Next: `feed.rs`.
+//! Converts events to wire messages, filtered by the caller's permissions.
 
 use std::iter;
 
@@ -30,21 +29,21 @@ use crate::state::operations::{OperationRecord, OperationState};
 use crate::state::reservations::ownership::leases::Warning;
 use crate::state::reservations::safeguards::{Care, Safeguarded};
 
-/// Time between heartbeats, told to clients.
+/// The heartbeat interval announced to clients.
 pub(super) const HEARTBEAT_SECONDS: u8 = 15;
 
 fn of(kind: Type) -> Message {
     Message { r#type: Some(kind.into()), ..Message::default() }
 }
 
-/// The first word of a stream, without the state.
+/// Builds the SUBSCRIBED event, without the state.
 pub(super) fn subscribed(from: Place, vocabulary: Vocabulary) -> Message {
     let heartbeat_interval_seconds = Some(f64::from(HEARTBEAT_SECONDS));
     let subscribed = Subscribed { get_state: None, heartbeat_interval_seconds };
     placed(Message { subscribed: Some(subscribed), ..of(Type::Subscribed) }, from, vocabulary)
 }
 
-/// A word without news. Its place is how far the stream has come.
+/// Builds a heartbeat that carries the stream's current cursor.
 pub(super) fn heartbeat(upto: Place, vocabulary: Vocabulary) -> Message {
     placed(of(Type::Heartbeat), upto, vocabulary)
 }
@@ -56,7 +55,7 @@ fn placed(message: Message, place: Place, vocabulary: Vocabulary) -> Message {
     }
 }
 
-/// An event for a reader, if it is for that one.
+/// Converts an event, or returns `None` if this subscriber must not receive it.
 pub(super) fn event(told: &Told, viewer: &Viewer<'_>, vocabulary: Vocabulary) -> Option<Message> {
     let record = &told.record;
     match (mesos(told, viewer), vocabulary) {
@@ -68,7 +67,7 @@ pub(super) fn event(told: &Told, viewer: &Viewer<'_>, vocabulary: Vocabulary) ->
     }
 }
 
-/// Those that Mesos has.
+/// Converts the events that Mesos defines.
 fn mesos(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
     Some(match &told.record.event {
         Event::TaskAdded(task, owner) => {
@@ -122,7 +121,7 @@ fn mesos(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
     })
 }
 
-/// Those that Mesos does not have.
+/// Converts Holdfast's own events.
 fn ours(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
     match &told.record.event {
         Event::AgentUpdated(agent) => {
@@ -227,7 +226,7 @@ fn sees_task(viewer: &Viewer<'_>, owner: &FrameworkInfo, task: &Task) -> bool {
         && (viewer.sees_every_task() || viewer.sees_task(owner, stored_info::task(task).user()))
 }
 
-/// The last word on a task; one of which nobody has said anything is as its state says.
+/// Returns a task's latest status, or one derived from its state if it has none.
 fn status(task: &Task) -> v1::TaskStatus {
     let status = task.whole_status().unwrap_or_else(|| task.current_status(task.launched_at));
     convert::status::to_wire(&status)
@@ -237,7 +236,7 @@ fn visible<'t>(told: &'t Told, viewer: &Viewer<'_>) -> Option<&'t OperationRecor
     told.operation.as_deref().filter(|record| viewer.sees_operation(&record.operation))
 }
 
-/// The operation as it was when it stood there: it may have moved on.
+/// Returns the operation as it was in `state`. The record may have advanced since the event.
 fn as_of(record: &OperationRecord, state: OperationState) -> OperationRecord {
     match state {
         OperationState::Pending => {

@@ -1,7 +1,6 @@
-//! What is told, once for all who listen: while anybody does, one task reads the history of this
-//! replica in pieces and puts it into a window that all streams read from, each from its own
-//! place. A stream has no queue, so a slow one costs nothing: when the window has moved past it,
-//! it ends. Must not know how records travel. Next: `seats.rs`.
+//! The event feed shared by all subscribers. While there are any, one task copies this replica's
+//! history into a window, which each stream reads from its own cursor. Streams have no queue, so a
+//! slow one uses no memory; it ends when the window moves past its cursor.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -21,18 +20,18 @@ use crate::auth::Authorizer;
 use crate::history::{Event, Forgotten, Place};
 use crate::leader::{Handle, Happening, Piece};
 
-/// Rest between two pieces: a stream that wakes up for each event would do nothing else.
+/// The pause between history reads. It batches events, so that streams do not wake for each one.
 const REST: Duration = Duration::from_millis(5);
-/// Events that are printed together.
+/// The maximum number of events encoded together.
 const BATCH_EVENTS_MAX: usize = 32;
-/// The newest batches, whose texts are kept: whoever is further behind prints them for itself.
+/// The number of newest batches whose encoded records are cached.
 const TEXTS_MAX: usize = 256;
-/// Bytes that a stream takes at a time; the last batch may go beyond.
+/// The maximum bytes per read of the window. The last batch may exceed it.
 const SIP_BYTES_MAX: usize = 64 << 10;
-/// And batches.
+/// The maximum number of batches per read of the window.
 const SIP_BATCHES_MAX: usize = 32;
 
-/// The way to what is told.
+/// The entry point to the shared event window.
 pub(crate) struct Feed {
     handle: Handle,
     live: Mutex<Weak<Live>>,
@@ -44,63 +43,64 @@ impl Feed {
         Self { handle, live: Mutex::default(), seats: Seats::new(seats) }
     }
 
-    /// The place to go on from, if everything behind it is still there.
+    /// Checks that all events after a cursor are still retained.
     pub(super) fn admit(&self, place: Place) -> Result<Place, Failure> {
         let (applied, since) = self.handle.reach_of_history();
         match since {
             Some(since) if since <= place && place.index <= applied => Ok(place),
             Some(since) => Err(Failure::Gone(format!(
-                "Events can be told from {since} to {applied}, and not after {place}: subscribe \
-                 without 'after' to get the state anew"
+                "Cursor {place} is outside the retained events ({since} to {applied}): subscribe \
+                 without 'after' to get the current state"
             ))),
             None => Err(Failure::Gone(format!(
-                "Nothing is known of what happened after {place}: subscribe without 'after' to \
-                 get the state anew"
+                "No events are retained after cursor {place}: subscribe without 'after' to \
+                 get the current state"
             ))),
         }
     }
 
-    /// The window, which reaches back to `from` as long as the history does.
+    /// Returns a window that covers `from`, provided that the history still does.
     pub(super) fn join(&self, from: Place) -> Arc<Live> {
         let mut current = self.live.lock();
         if let Some(live) = current.upgrade().filter(|live| live.shared.reaches(from)) {
             return live;
         }
-        // Who continues comes with many others, each from a place of its own: all of it is read.
+        // Read the whole history: resuming clients tend to arrive together, each with its own
+        // cursor.
         let live = Arc::new(Live::start(self.handle.clone()));
         *current = Arc::downgrade(&live);
         live
     }
 }
 
-/// A window that moves while somebody holds it.
+/// A window that follows the history for as long as a subscriber holds it.
 pub(super) struct Live {
     shared: Arc<Shared>,
-    /// Ends when this is dropped.
+    /// The reader task, aborted on drop.
     _reading: JoinSet<()>,
 }
 
-/// What a stream takes from the window at a time.
+/// The result of one read of the window.
 pub(super) struct Sip {
-    /// Of each batch the events that are for it, which may be none.
+    /// The subscriber's records from each batch, possibly empty.
     pub(super) texts: Vec<Bytes>,
-    /// Everything up to here is among them, or is not for it.
+    /// Every event up to this cursor is included or filtered out.
     pub(super) upto: Place,
-    /// Whether nothing is known behind that.
+    /// Whether the read reached the end of the window.
     pub(super) is_all: bool,
 }
 
 struct Shared {
     window: RwLock<Window>,
-    /// Says that there is more in the window.
+    /// Signals new events in the window.
     moved: watch::Sender<()>,
 }
 
 #[derive(Default)]
 struct Window {
-    /// Each with its reach.
+    /// The batches, each with its cursor range.
     batches: VecDeque<((Place, Place), Batch)>,
-    /// Everything between these two is in it. None before the first piece.
+    /// The cursor range that the window covers. `None` before the first page.
     reach: Option<(Place, Place)>,
 }
 
@@ -112,15 +112,16 @@ impl Live {
         Self { shared, _reading: reading }
     }
 
-    /// Tells when there is more.
+    /// Returns a receiver that signals new events.
     pub(super) fn moves(&self) -> watch::Receiver<()> {
         self.shared.moved.subscribe()
     }
 
-    /// The next events behind a place.
+    /// Returns the next events after a cursor.
     ///
     /// # Errors
-    /// When the window has moved past it.
+    ///
+    /// Fails if the window has moved past the cursor.
     pub(super) fn after(
         &self,
         place: Place,
@@ -128,7 +129,7 @@ impl Live {
         authorizer: &Authorizer,
     ) -> Result<Sip, Forgotten> {
         let window = self.shared.window.read();
-        // Not before the window stands still: nothing in it is newer than these lists.
+        // Read the ACLs under the window lock, so that no event in it is newer than they are.
         let audience = &listener.audience(authorizer);
         let (since, upto) = window.reach.unwrap_or((place, place));
         if place < since {
@@ -152,7 +153,7 @@ impl Live {
 }
 
 impl Shared {
-    /// Whether the window holds what is behind a place, or will.
+    /// Returns whether the window covers, or will cover, the events after a cursor.
     fn reaches(&self, place: Place) -> bool {
         self.window.read().reach.is_none_or(|(since, _)| since <= place)
     }
@@ -180,13 +181,13 @@ impl Shared {
         }
     }
 
-    /// The replica has its state from elsewhere: what happened meanwhile is not known.
+    /// Clears the window after a gap in the history, such as a snapshot install.
     fn begin_anew(&self) {
         *self.window.write() = Window::default();
     }
 }
 
-/// Follows the history for as long as anybody listens.
+/// Follows the history until the last subscriber leaves.
 async fn read(handle: Handle, shared: Arc<Shared>) {
     loop {
         let last = shared.window.read().reach.map(|(_, upto)| upto);
@@ -210,7 +211,7 @@ async fn read(handle: Handle, shared: Arc<Shared>) {
     }
 }
 
-/// Adds what a framework uses: a sum over many agents, for which an image of the state is taken.
+/// Adds each framework's allocation to its events. That sums over many agents and needs a snapshot.
 fn tell(handle: &Handle, happenings: Vec<Happening>) -> Vec<Told> {
     let mut image = None;
     let mut used = |event: &Event| match event {

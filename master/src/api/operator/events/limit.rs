@@ -1,5 +1,4 @@
-//! How many may listen: one more than that, and whoever has listened for the longest has to go
-//! (spec §5.4). Must not know what is told. Next: `stream.rs`.
+//! Limits the number of subscribers. At the limit, a new subscriber evicts the oldest one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// The seats of all streams.
+/// The slots of all subscribers.
 pub(super) struct Seats {
     limit: usize,
     taken: Mutex<Taken>,
@@ -19,7 +18,7 @@ struct Taken {
     by_number: BTreeMap<u64, CancellationToken>,
 }
 
-/// The right to listen, until it is dropped or `is_over`.
+/// A subscriber's slot, held until it is dropped or evicted.
 pub(super) struct Seat {
     number: u64,
     pub(super) is_over: CancellationToken,
@@ -45,7 +44,7 @@ impl Seats {
 }
 
 impl Seat {
-    /// How many seats are taken.
+    /// Returns the current number of subscribers.
     pub(super) fn among(&self) -> usize {
         self.seats.taken.lock().by_number.len()
     }
@@ -68,9 +67,9 @@ mod tests {
         assert!(!first.is_over.is_cancelled());
         let third = seats.take();
         assert!(first.is_over.is_cancelled() && !second.is_over.is_cancelled());
-        assert_eq!(third.among(), 2, "who has lost a seat does not count, whether it knows or not");
+        assert_eq!(third.among(), 2, "an evicted subscriber does not count");
         drop((first, second));
         let _fourth = seats.take();
-        assert!(!third.is_over.is_cancelled(), "a free seat is taken first");
+        assert!(!third.is_over.is_cancelled(), "a free slot is used first");
     }
 }

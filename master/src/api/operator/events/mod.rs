@@ -1,8 +1,12 @@
-//! SUBSCRIBE of the operator API (spec §5.4): the state, and from then on everything that changes
-//! it, as the log has it; for clients that ask, with events of ours, and from any place of the log
-//! on that is still kept. Reading order: this file, `told.rs` (events and their texts),
-//! `encode.rs`, `brief.rs` (without a stream), `feed.rs` (one for all subscribers), `seats.rs`,
-//! `stream.rs`. Next: `../answers.rs`.
+//! Operator SUBSCRIBE: streams the state, then every change in log order. A client can opt in to
+//! Holdfast's own events and resume from any cursor that is still retained.
+//!
+//! - `feed.rs`: the event window shared by all subscribers
+//! - `cache.rs`: event batches, encoded once per audience
+//! - `encode.rs`: converts events to wire messages
+//! - `stream.rs`: one subscriber's stream
+//! - `limit.rs`: the limit on subscribers
+//! - `recent.rs`: short summaries of the latest events
 
 mod cache;
 mod encode;
@@ -30,20 +34,20 @@ pub(crate) use self::feed::Feed;
 pub(crate) use self::recent::{Brief, last};
 use self::stream::Opening;
 
-/// What a client asks beside the call.
+/// The query parameters of SUBSCRIBE.
 struct Asked {
     vocabulary: Vocabulary,
     begin: Begin,
 }
 
-/// Where a stream begins.
+/// The starting point of a stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Begin {
-    /// With the state.
+    /// Start with the full state.
     State,
-    /// Behind a place that the client has come to.
+    /// Resume after the client's cursor.
     After(Place),
-    /// With whatever comes: `?after=now`.
+    /// Send only new events: `?after=now`.
     Now,
 }
 

@@ -1,5 +1,4 @@
-//! The last events, in a few words each: for those who look now and then instead of listening.
-//! Next: `feed.rs`.
+//! Short summaries of the latest events, for clients that poll instead of subscribing.
 
 use resources::set::Resources;
 use serde::Serialize;
@@ -12,7 +11,7 @@ use crate::history::Event;
 use crate::leader::Happening;
 use crate::state::operations::name;
 
-/// An event in short.
+/// A one-line summary of an event.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Brief {
     place: String,
@@ -20,14 +19,14 @@ pub(crate) struct Brief {
     time: u64,
     #[serde(rename = "type")]
     kind: &'static str,
-    /// What it happened to.
+    /// The id of the affected object.
     about: String,
     detail: String,
 }
 
-/// The last events that the reader may hear of, oldest first.
+/// Returns the latest events that the caller may view, oldest first.
 pub(crate) fn last(app: &App, viewer: &Viewer<'_>, count: usize) -> Vec<Brief> {
-    // An operation tells of the resources that it changes.
+    // Read twice as many: an operation also emits a resource event, which is dropped below.
     let happenings = app.handle.happened_last(count * 2).into_iter();
     let told = happenings.map(|Happening { record, operation }| Told {
         record,

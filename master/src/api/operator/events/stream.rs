@@ -1,6 +1,5 @@
-//! One subscriber's stream: the state, then each event that is for it in a chunk of its own, and a
-//! heartbeat from time to time. It ends cleanly when this master leads no more, when a newer
-//! subscriber needs the seat, or when it has fallen too far behind. Next: `../answers.rs`.
+//! One subscriber's stream: the state, then one chunk per event, with periodic heartbeats. It ends
+//! cleanly when this master loses leadership, or the subscriber is evicted or falls too far behind.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,23 +21,23 @@ use crate::config::Config;
 use crate::history::Place;
 use crate::leader::Leadership;
 
-/// A stream's rest after it has told all, for each stream there is: about twice what it costs to
-/// wake one and write to it. Each rests by itself and then takes what has gathered: woken together,
-/// the last one would wait for the rest and for all the others.
+/// The pause of a caught-up stream, per subscriber: about twice the cost of waking a stream and
+/// writing to it. Streams pause independently. If they woke together, the last would wait for the
+/// pause and for all the others.
 const REST_EACH: Duration = Duration::from_micros(50);
 
-/// What a stream begins with.
+/// The parameters of a new stream.
 pub(super) struct Opening {
-    /// Everything behind this place is told.
+    /// The stream sends the events after this cursor.
     pub(super) from: Place,
     pub(super) listener: Listener,
-    /// The term of this master that the stream belongs to.
+    /// The leadership term that the stream belongs to.
     pub(super) term: Term,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) config: Arc<Config>,
 }
 
-/// The answer that never ends by itself; `first` is the record of SUBSCRIBED.
+/// Builds the streaming response. `first` is the SUBSCRIBED record.
 pub(super) fn respond(feed: &Feed, first: Bytes, opening: Opening) -> Response {
     let Listener { media, framing, .. } = opening.listener;
     let later = stream::unfold(Subscriber::new(feed, opening), |mut subscriber| async move {
@@ -51,9 +50,9 @@ pub(super) fn respond(feed: &Feed, first: Bytes, opening: Opening) -> Response {
 }
 
 struct Subscriber {
-    /// Everything up to here was told, or was not for it.
+    /// Every event up to this cursor was sent or filtered out.
     upto: Place,
-    /// Whether it has just been told all there is.
+    /// Whether the last read caught up with the window.
     is_to_rest: bool,
     listener: Listener,
     config: Arc<Config>,
@@ -77,14 +76,14 @@ impl Subscriber {
             listener,
             config,
             live,
-            // The first one at once: clients wait for it.
+            // Send the first heartbeat immediately: clients wait for it.
             heartbeat_due: Instant::now(),
             term,
             leadership,
         }
     }
 
-    /// The pieces of the next records; none when the stream ends.
+    /// Returns the next chunks, or `None` when the stream ends.
     async fn next(&mut self) -> Option<Vec<Bytes>> {
         if std::mem::take(&mut self.is_to_rest) {
             let streams = u32::try_from(self.seat.among()).unwrap_or(u32::MAX);
@@ -97,7 +96,7 @@ impl Subscriber {
             self.moves.borrow_and_update();
             let sip = self.live.after(self.upto, &self.listener, &self.config.authorizer);
             let Ok(Sip { texts, upto, is_all }) = sip else {
-                tracing::warn!(upto = %self.upto, "a subscriber does not keep up; its stream ends");
+                tracing::warn!(upto = %self.upto, "subscriber fell behind; closing its stream");
                 return None;
             };
             self.upto = upto;
@@ -105,7 +104,7 @@ impl Subscriber {
                 self.is_to_rest = is_all;
                 return Some(texts);
             }
-            // Each arm may be dropped: all of them only wait.
+            // All branches are cancel-safe: they only wait.
             tokio::select! {
                 _ = self.moves.changed() => {}
                 _ = self.leadership.changed() => {}
@@ -122,7 +121,7 @@ impl Subscriber {
         self.listener.framing.around(records::frame(self.listener.media, &heartbeat))
     }
 
-    /// Whether this master leads in that term no more, or somebody else needs the seat.
+    /// Returns whether the term has ended or the subscriber was evicted.
     fn is_over(&mut self) -> bool {
         let is_led =
             *self.leadership.borrow_and_update() == Leadership::Leading { term: self.term };

@@ -1,7 +1,7 @@
-//! An answer that may be large: it is made in pieces, several of them at a time, while others are
-//! on their way, and never stands in memory as a whole. A reader that is slow holds nobody up and
-//! keeps nothing but the image of the state that it reads. Must not know what it says. Next:
-//! `document/press.rs`.
+//! A response body that is rendered in chunks, several in parallel, while earlier ones are sent. A
+//! slow client holds no thread, only its snapshot of the state and a few chunks.
+//!
+//! `pool.rs` runs the rendering threads.
 
 mod pool;
 
@@ -18,22 +18,22 @@ use tokio::task::JoinError;
 
 use self::pool::Press;
 
-/// Elements from which on a piece is full.
+/// The number of elements that fills a chunk.
 const PIECE_ELEMENTS: usize = 1_024;
-/// Pieces that are made ahead of the one that is sent: work for the time in which the threads of
-/// the connection and of its reader wait for a processor.
+/// The number of chunks rendered ahead of the socket. They keep the workers busy while the
+/// connection and the client wait for a CPU.
 const PIECES_AHEAD: usize = 8;
 
-/// Appends something.
+/// A closure that appends bytes to the body.
 type Part = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
 
-/// Parts that are made and sent together.
+/// Parts that are rendered and sent together.
 type Piece = Vec<Part>;
 
-/// A stretch of an answer.
+/// A section of the body.
 enum Section {
     Piece(Piece),
-    /// What stands in it is not known yet.
+    /// A section whose content is still to be computed.
     Later(Box<dyn FnOnce() -> Document + Send>),
 }
 
@@ -45,7 +45,7 @@ impl Section {
         }
     }
 
-    /// The same, begun at once and elsewhere.
+    /// Like `chunks`, but starts a deferred section immediately on a blocking thread.
     fn begin(self) -> impl Future<Output = Vec<Piece>> {
         match self {
             Self::Piece(_) => Either::Left(future::ready(self.pieces())),
@@ -54,27 +54,27 @@ impl Section {
     }
 }
 
-/// An answer in pieces.
+/// A response body made of lazily rendered chunks.
 #[derive(Default)]
 pub(crate) struct Document {
-    /// The sections that take nothing more.
+    /// The completed sections.
     full: Vec<Section>,
-    /// The piece after them, and how many elements it has.
+    /// The open chunk. `elements` is its size.
     last: Piece,
     elements: usize,
 }
 
-/// What stands between the elements of a list.
+/// The separator between list elements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Joined {
     /// A comma, as in JSON.
     ByCommas,
-    /// Nothing: each part is a message of its own.
+    /// No separator: each part is a complete message.
     Plainly,
 }
 
 impl Joined {
-    /// Appends what stands before the element at this place.
+    /// Appends the separator that precedes the element at this index.
     pub(crate) fn before(self, place: usize, out: &mut Vec<u8>) {
         if self == Self::ByCommas && place > 0 {
             out.push(b',');
@@ -83,13 +83,13 @@ impl Joined {
 }
 
 impl Document {
-    /// Adds a text.
+    /// Appends literal bytes.
     pub(crate) fn text(&mut self, text: impl Into<Bytes>) {
         let text = text.into();
         self.part(0, move |out| out.extend_from_slice(&text));
     }
 
-    /// Adds what is printed when its turn comes, and is as much work as so many elements.
+    /// Appends a part that is rendered later. `elements` estimates its cost.
     pub(crate) fn part(
         &mut self,
         elements: usize,
@@ -102,7 +102,7 @@ impl Document {
         }
     }
 
-    /// Adds what was put together apart.
+    /// Appends a body that was built separately.
     pub(crate) fn append(&mut self, rest: Self) {
         if !rest.full.is_empty() {
             self.end_piece();
@@ -111,7 +111,7 @@ impl Document {
         self.part(rest.elements, |out| rest.last.into_iter().for_each(|part| part(out)));
     }
 
-    /// Adds what takes long to put together. That begins with the answer.
+    /// Appends a section that is expensive to build. Building starts when the response does.
     pub(crate) fn later(&mut self, gather: impl FnOnce() -> Self + Send + 'static) {
         self.end_piece();
         self.full.push(Section::Later(Box::new(gather)));
@@ -122,12 +122,12 @@ impl Document {
         self.elements = 0;
     }
 
-    /// As much work as how many elements it is, roughly.
+    /// Returns the approximate cost of the body, in elements.
     pub(super) const fn elements(&self) -> usize {
         self.full.len() * PIECE_ELEMENTS + self.elements
     }
 
-    /// The answer. One that is small is made at once, and says how long it is.
+    /// Builds the response. A small body is rendered immediately and gets a `Content-Length`.
     pub(crate) fn respond(self, content_type: HeaderValue) -> Response {
         let body = match self.full.is_empty() {
             true => Body::from(self.whole()),
@@ -145,14 +145,14 @@ impl Document {
         response
     }
 
-    /// Everything as one record of a stream, which has to say its length first.
+    /// Renders the body as one RecordIO record, which needs its length up front.
     pub(crate) async fn record(self) -> Bytes {
         let is_small = self.full.is_empty();
         let make = move || proto::recordio::frame(&self.whole());
         if is_small { make() } else { elsewhere(make).await }
     }
 
-    /// Everything in one text.
+    /// Renders the whole body into one buffer.
     pub(crate) fn whole(self) -> Vec<u8> {
         let mut whole = Vec::new();
         self.sections().flat_map(Section::pieces).flatten().for_each(|part| part(&mut whole));
@@ -164,7 +164,7 @@ impl Document {
     }
 }
 
-/// Begins to make something on a thread that may be busy for a while.
+/// Starts a job on a blocking thread.
 fn elsewhere<T: Send + 'static>(
     make: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = T> {
@@ -173,7 +173,7 @@ fn elsewhere<T: Send + 'static>(
         match making.await.map_err(JoinError::try_into_panic) {
             Ok(made) => made,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
-            // The process ends.
+            // The runtime is shutting down.
             Err(Err(_)) => future::pending().await,
         }
     }
@@ -225,7 +225,7 @@ mod tests {
         runtime.block_on(async {
             let mut body = document.respond(HeaderValue::from_static("x/y")).into_body();
             body.frame().await.unwrap().unwrap();
-            // The only thread is free for this once all that was ordered is made.
+            // The only blocking thread runs this after all submitted chunks are rendered.
             let made = elsewhere(move || made.load(Ordering::SeqCst)).await;
             assert_eq!(made, PIECES_AHEAD);
             assert_eq!(body.collect().await.unwrap().to_bytes().len(), 3 * PIECES_AHEAD - 1);

@@ -1,6 +1,6 @@
-//! Makes the pieces of one answer on threads that serve no connection. Those go from one piece to
-//! the next: with a thread woken for each, processors idle an eighth of the time. They end where no
-//! piece waits, so that a slow reader holds none. Next: `../ahead.rs`.
+//! Renders the chunks of one response on blocking threads. A worker takes chunk after chunk,
+//! because waking a thread for each leaves the CPUs idle an eighth of the time. It exits when the
+//! queue is empty, so a slow client holds no thread.
 
 use std::collections::VecDeque;
 use std::num::NonZero;
@@ -13,38 +13,39 @@ use tokio::sync::oneshot;
 
 use super::Piece;
 
-/// Room for most pieces. One that grew to it would leave a block of each size with its thread.
+/// The initial buffer capacity, enough for most chunks. Growing to it would leave a freed block of
+/// each size in the thread's allocator cache.
 const PIECE_BYTES: usize = 1 << 20;
-/// Bytes that stay empty before a piece. The library copies it behind the few bytes of a chunk's
-/// head, and AMD's Zen copies at a tenth of its speed to a little further on in another page.
+/// Padding before a chunk. hyper copies the chunk to just after a short chunk header, and AMD Zen
+/// copies ten times slower when the destination's page offset is slightly above the source's.
 const LEAD_BYTES: usize = 256;
-/// More threads make more than one connection carries.
+/// More threads would render faster than one connection can send.
 const THREADS_MAX: usize = 4;
 
-/// Threads for one answer.
+/// The number of threads per response.
 static THREADS: LazyLock<usize> =
     LazyLock::new(|| available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX));
 
-/// What the threads of an answer share.
+/// The state shared by the workers of one response.
 #[derive(Default)]
 pub(super) struct Press {
     work: Mutex<Work>,
-    /// The room of pieces that were sent, for those that follow.
+    /// Buffers of sent chunks, for reuse.
     spare: Mutex<Vec<Vec<u8>>>,
 }
 
 #[derive(Default)]
 struct Work {
     waiting: VecDeque<Order>,
-    /// Those that will look at `waiting` before they end.
+    /// The number of workers that will check `waiting` again before they exit.
     threads: usize,
 }
 
-/// A piece, and who waits for it.
+/// A chunk and the channel for its bytes.
 type Order = (Piece, oneshot::Sender<Bytes>);
 
 impl Press {
-    /// Has a piece made. Pieces are begun in the order of these calls.
+    /// Queues a chunk for rendering. Chunks start in submission order.
     pub(super) fn order(self: &Arc<Self>, piece: Piece) -> oneshot::Receiver<Bytes> {
         let (done, made) = oneshot::channel();
         let mut work = self.work.lock();
@@ -64,7 +65,7 @@ impl Press {
                 self.spare.lock().pop().unwrap_or_else(|| Vec::with_capacity(PIECE_BYTES));
             bytes.resize(LEAD_BYTES, 0);
             piece.into_iter().for_each(|part| part(&mut bytes));
-            // The reader may be gone.
+            // The client may have disconnected.
             let _ = done.send(Bytes::from_owner(Made(bytes, Arc::clone(&self))));
         }
     }
@@ -79,7 +80,7 @@ impl Press {
     }
 }
 
-/// A piece on its way.
+/// A rendered chunk. Its buffer returns to the pool on drop.
 struct Made(Vec<u8>, Arc<Press>);
 
 impl AsRef<[u8]> for Made {

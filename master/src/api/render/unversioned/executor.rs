@@ -1,4 +1,4 @@
-//! An executor as `/state` shows it (spec §6.2). Pure. Next: `framework.rs`.
+//! The JSON object of an executor in `/state`.
 
 use proto::mesos::v1;
 use serde::Serialize;

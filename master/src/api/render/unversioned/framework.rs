@@ -1,5 +1,4 @@
-//! A framework as `/frameworks`, `/state` and `/state-summary` show it (spec §6.2). Its lists
-//! are made while they are written. Pure. Next: `../read.rs`.
+//! The JSON object of a framework in `/frameworks`, `/state` and `/state-summary`.
 
 use resources::cluster::capability::FrameworkCapability;
 use resources::resource::Resource;
@@ -14,16 +13,16 @@ use crate::api::render::usage::Usage;
 use crate::leader::types::scheduler::Offer;
 use crate::state::frameworks::Framework;
 
-/// Whether a framework may come back.
+/// Whether a framework is registered or removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// It is on record.
+    /// The framework is registered.
     Live,
-    /// It was removed.
+    /// The framework was removed.
     Completed,
 }
 
-/// A framework in full, but for its tasks.
+/// A framework without its tasks, which are streamed separately.
 #[derive(Clone, Copy)]
 pub(crate) struct FrameworkShape<'a> {
     pub(crate) picture: Picture<'a>,
@@ -53,12 +52,12 @@ impl<'a> FrameworkShape<'a> {
         self.usage.resources(&self.framework.id)
     }
 
-    /// Whether its scheduler holds a stream.
+    /// Returns whether the scheduler is subscribed.
     fn is_connected(&self) -> bool {
         self.standing == Standing::Live && self.framework.is_subscribed()
     }
 
-    /// What `/state-summary` has of it, too. Gives back what it is offered.
+    /// Writes the fields shared with `/state-summary` and returns the offered resources.
     pub(crate) fn brief<M: SerializeMap>(&self, map: &mut M) -> Result<Resources, M::Error> {
         let framework = self.framework;
         let given = stored_info::framework(framework);
@@ -74,7 +73,7 @@ impl<'a> FrameworkShape<'a> {
         map.serialize_entry("webui_url", &given.webui_url.unwrap_or_default())?;
         map.serialize_entry("active", &self.is_connected())?;
         map.serialize_entry("connected", &self.is_connected())?;
-        // Every master has every framework: none is only heard of from agents.
+        // Frameworks are replicated, so none is ever recovered from agents.
         map.serialize_entry("recovered", &false)?;
         Ok(offered)
     }
@@ -119,7 +118,7 @@ impl<'a> FrameworkShape<'a> {
     }
 }
 
-/// An offer that is out.
+/// An outstanding offer.
 #[derive(Debug, Serialize)]
 struct OfferShape<'a> {
     id: &'a str,

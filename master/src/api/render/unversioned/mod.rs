@@ -1,6 +1,8 @@
-//! The JSON shapes of the unversioned endpoints (spec §6.2). Pure. Must not know how the state was
-//! read. Reading order: `shapes/slave.rs`, `shapes/given.rs` (what frameworks sent, read back),
-//! `shapes/task.rs`, `shapes/executor.rs`, `shapes/framework.rs`. Next: `read.rs`.
+//! The JSON objects of the unversioned endpoints. See docs/reference/operator-api.md.
+//!
+//! - `slave.rs`, `framework.rs`, `executor.rs`: one object type each
+//! - `task.rs`: task counts by state
+//! - `stored_info.rs`: decodes the stored protobuf messages of frameworks
 
 mod executor;
 pub(crate) mod framework;
@@ -22,7 +24,7 @@ use crate::state::agents::Agent;
 pub(crate) use proto::convert::render::{Amount, Summary};
 pub(crate) use slave::{Detail, RecoveredSlave, Slave};
 
-/// A list whose elements are made while it is written: a long one never stands in memory.
+/// Serializes an iterator as a list without collecting it.
 pub(crate) fn lazily<I>(elements: impl Fn() -> I) -> impl Serialize
 where
     I: IntoIterator<Item: Serialize>,
@@ -38,42 +40,42 @@ impl<F: Fn() -> I, I: IntoIterator<Item: Serialize>> Serialize for Lazily<F> {
     }
 }
 
-/// The address of an agent in the form from which Mesos' tools take host and port.
+/// Returns an agent's libprocess PID, from which Mesos tools parse host and port.
 pub(crate) fn pid(agent: &Agent) -> String {
     format!("slave(1)@{}", authority(&agent.info.host, agent.info.port))
 }
 
-/// `<cluster id>-M<id>`; nothing until the cluster is formed, because no id is invented.
+/// Returns `<cluster id>-M<id>`, or an empty string until the cluster is formed.
 pub(crate) fn master_id(cluster_id: Option<&ClusterId>, master_id: MasterId) -> String {
     cluster_id.map(|cluster_id| format!("{cluster_id}-M{master_id}")).unwrap_or_default()
 }
 
-/// The address of a master in Mesos' form.
+/// Returns a master's libprocess PID.
 pub(crate) fn master_pid(advertise: &Address) -> String {
     format!("master@{advertise}")
 }
 
-/// `host:port`, with brackets round an IPv6 address.
+/// Returns `host:port`, with brackets around an IPv6 address.
 pub(crate) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Resources in the endpoint form, object by object.
+/// Converts resources to the endpoint format.
 pub(crate) fn forms(resources: &Resources) -> Vec<ResourceForm> {
     resources.iter().map(form).collect()
 }
 
-/// One resource in the endpoint form.
+/// Converts one resource to the endpoint format.
 pub(crate) fn form(resource: &Resource) -> ResourceForm {
     resource.to_form(Format::Endpoint).expect("only the pre-refinement form has no refinements")
 }
 
-/// A resource, allocated to a role.
+/// Returns a resource allocated to a role.
 pub(crate) fn allocated(resource: &Resource, role: &Role) -> Resource {
     resource.clone().allocated_to(role)
 }
 
-/// Seconds since the Unix epoch of a wall time.
+/// Converts a wall time to seconds since the Unix epoch.
 pub(crate) fn seconds(at: Timestamp) -> f64 {
     at.since(Timestamp::default()).as_secs_f64()
 }

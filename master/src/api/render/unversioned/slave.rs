@@ -1,5 +1,4 @@
-//! An agent as `/slaves`, `/state` and `/state-summary` show it (spec §6.2): its summaries, and
-//! its resources in full. Pure. Must not know how the state was read. Next: `framework.rs`.
+//! The JSON object of an agent in `/slaves`, `/state` and `/state-summary`.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +33,7 @@ pub(crate) struct Slave<'a> {
     drain_info: Option<DrainInfo>,
     #[serde(skip_serializing_if = "Option::is_none")]
     estimated_drain_start_time_seconds: Option<f64>,
-    /// Since when nobody waits for it; stands only at those which are unreachable.
+    /// The time at which the agent was marked unreachable, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     unreachable_time: Option<f64>,
     capabilities: &'static [&'static str],
@@ -48,7 +47,7 @@ pub(crate) struct Slave<'a> {
     full: Option<Full>,
 }
 
-/// How an agent is being drained, or was.
+/// The state and settings of a running or finished drain.
 #[derive(Debug, Serialize)]
 struct DrainInfo {
     state: &'static str,
@@ -76,14 +75,14 @@ struct Full {
     offered_resources_full: Vec<ResourceForm>,
 }
 
-/// Whether the resources stand there object by object.
+/// Whether to list each resource in addition to the summaries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
     Full,
     Summaries,
 }
 
-/// An agent that is on record and has not come back under this leader.
+/// A known agent that has not reregistered with this leader.
 #[derive(Debug, Serialize)]
 pub(crate) struct RecoveredSlave<'a> {
     id: &'a str,
@@ -93,8 +92,8 @@ pub(crate) struct RecoveredSlave<'a> {
 }
 
 impl<'a> Slave<'a> {
-    /// The sums over everything stay as they are for every reader; what is reserved for roles
-    /// that the reader may not see is left out (spec §9.2).
+    /// Builds the object. Totals are the same for every caller; reservations of roles that the
+    /// caller may not view are omitted.
     pub(crate) fn of(picture: &Picture<'a>, agent: &'a Agent, detail: Detail) -> Self {
         let viewer = &picture.viewer;
         let total = &agent.total;
@@ -143,7 +142,7 @@ impl<'a> Slave<'a> {
         }
     }
 
-    /// Its id.
+    /// Returns the agent id.
     pub(crate) const fn id(&self) -> &'a AgentId {
         self.id
     }
@@ -163,7 +162,7 @@ impl DrainInfo {
 }
 
 impl<'a> RecoveredSlave<'a> {
-    /// What is told of it.
+    /// Builds the object for an agent.
     pub(crate) fn of(agent: &'a Agent) -> Self {
         Self {
             id: agent.id.as_str(),

@@ -1,5 +1,4 @@
-//! What frameworks said of themselves, their tasks and executors, read back from the messages
-//! as they came: nobody else looks at it. Pure. Must not know an answer's form. Next: `task.rs`.
+//! Decodes the framework, task and executor messages that the state stores as raw protobuf.
 
 use prost::{Message as _, Name};
 use proto::convert::render::GivenTask;
@@ -9,33 +8,33 @@ use serde_json::Value;
 use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::{Executor, Task};
 
-/// What is shown of a task's message.
+/// Returns the displayed fields of a task's `TaskInfo`.
 pub(crate) fn task(task: &Task) -> GivenTask<'_> {
     GivenTask::of(task.info.as_bytes())
 }
 
-/// The message of an executor.
+/// Decodes an executor's `ExecutorInfo`.
 pub(crate) fn executor(executor: &Executor) -> v1::ExecutorInfo {
     v1::ExecutorInfo::decode(executor.info.wire.as_bytes()).unwrap_or_default()
 }
 
-/// The message of a framework.
+/// Decodes a framework's `FrameworkInfo`.
 pub(crate) fn framework(framework: &Framework) -> v1::FrameworkInfo {
     v1::FrameworkInfo::decode(framework.info.wire.as_bytes()).unwrap_or_default()
 }
 
-/// A framework's constraints on agents, if it gave any.
+/// Decodes a framework's offer constraints, if it has any.
 pub(crate) fn constraints(framework: &Framework) -> Option<v1::scheduler::OfferConstraints> {
     let given = framework.constraints.as_bytes();
     (!given.is_empty()).then(|| v1::scheduler::OfferConstraints::decode(given).ok())?
 }
 
-/// A message as a JSON value with Mesos' rules.
+/// Converts a message to JSON by Mesos' rules.
 pub(super) fn json<M: Name>(message: &M) -> Value {
     serde_json::from_slice(&proto::json::encode(message)).unwrap_or_default()
 }
 
-/// Labels as the list that the unversioned endpoints print.
+/// Converts labels to the list form of the unversioned endpoints.
 pub(super) fn labels(labels: &v1::Labels) -> Vec<Value> {
     labels.labels.iter().map(json).collect()
 }

@@ -1,4 +1,4 @@
-//! Tasks as the unversioned endpoints count them (spec §6.2). Pure. Next: `executor.rs`.
+//! Task counts by state, for `/state-summary`.
 
 use resources::task::TaskState;
 use serde::Serialize;
@@ -19,12 +19,12 @@ pub(crate) const COUNTED: [TaskState; 10] = [
     TaskState::Unreachable,
 ];
 
-/// How many tasks stand in each of these states.
+/// The number of tasks in each state of `COUNTED`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts([u64; COUNTED.len()]);
 
 impl Counts {
-    /// Counts a task, if its state is among these.
+    /// Counts a task if its state is in `COUNTED`.
     pub(crate) fn count(&mut self, task: &Task) {
         if let Some(at) = COUNTED.iter().position(|state| *state == task.state) {
             self.0[at] += 1;

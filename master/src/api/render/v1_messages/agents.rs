@@ -1,5 +1,4 @@
-//! GET_AGENTS (spec §5.3): agents with what they have, what of it is used and what is offered.
-//! Pure. Next: `frameworks.rs`.
+//! The agents of GET_AGENTS, with their total, allocated and offered resources.
 
 use proto::convert::render::{ShownAgent, ShownAgentInfo};
 use proto::mesos::v1;
@@ -21,7 +20,7 @@ pub(crate) fn agent<'a>(picture: &Picture<'a>, agent: &'a Agent) -> ShownAgent<'
     }
 }
 
-/// An agent as far as the log knows it: connections and offers are the leader's own.
+/// Converts an agent from replicated state only, without the leader's connections and offers.
 pub(crate) fn by_itself<'a>(agent: &'a Agent, viewer: &Viewer<'_>) -> ShownAgent<'a> {
     ShownAgent {
         info: info(agent, viewer),
@@ -39,7 +38,7 @@ pub(crate) fn by_itself<'a>(agent: &'a Agent, viewer: &Viewer<'_>) -> ShownAgent
     }
 }
 
-/// Sums by role, as far as the reader may see them.
+/// Sums the resources that the caller may view, by role.
 fn visible<'a>(
     shares: impl Iterator<Item = (&'a Role, &'a Resources)>,
     viewer: &Viewer<'_>,
@@ -48,7 +47,7 @@ fn visible<'a>(
     sums.into_iter().map(|(role, sum)| (role, viewer.visible(&sum))).collect()
 }
 
-/// How an agent is being drained, or was.
+/// Returns the state and settings of a running or finished drain.
 pub(crate) fn drain_info(agent: &Agent) -> Option<v1::DrainInfo> {
     let (state, drain) = match agent.activation {
         Activation::Active | Activation::Deactivated => return None,

@@ -1,4 +1,4 @@
-//! GET_FRAMEWORKS and GET_EXECUTORS (spec §5.3). Pure. Next: `tasks.rs`.
+//! The responses of GET_FRAMEWORKS and GET_EXECUTORS.
 
 use proto::convert;
 use proto::mesos::v1;
@@ -43,7 +43,7 @@ fn framework(
     }
 }
 
-/// A framework as far as the log knows it: offers are the leader's own.
+/// Converts a framework from replicated state only, without the leader's offers.
 pub(crate) fn by_itself(
     framework: &Framework,
     allocated: &Resources,
@@ -67,7 +67,7 @@ pub(crate) fn by_itself(
     }
 }
 
-/// As it was given, with its id and the principal that it was taken for.
+/// Returns the stored `FrameworkInfo` with the assigned id and effective principal.
 pub(crate) fn info(framework: &Framework) -> v1::FrameworkInfo {
     v1::FrameworkInfo {
         id: Some(framework_id(&framework.id)),
@@ -82,7 +82,7 @@ fn offer_resources(offer: &Offer) -> Vec<v1::Resource> {
     to_wire(&allocated_to(&offer.resources, &offer.role), Format::Post)
 }
 
-/// An offer as readers see it; its framework has it in the form of its capabilities.
+/// Converts an offer for operators. The framework's own copy depends on its capabilities.
 fn offer(offer: &Offer) -> v1::Offer {
     v1::Offer {
         id: v1::OfferId { value: offer.offer_id.to_string() },
@@ -106,7 +106,7 @@ fn offer(offer: &Offer) -> v1::Offer {
     }
 }
 
-/// The executors of all frameworks on record.
+/// Returns the executors of all registered frameworks.
 pub(crate) fn get_executors(picture: &Picture<'_>, usage: &Usage<'_>) -> GetExecutors {
     let all = picture.frameworks().flat_map(|framework| picture.executors(framework, usage));
     GetExecutors { executors: all.map(executor).collect(), ..GetExecutors::default() }

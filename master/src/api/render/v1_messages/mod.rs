@@ -1,6 +1,5 @@
-//! Answers of `/api/v1` as wire messages (spec §5.3). Pure. Must not know in which encoding they
-//! go out. Reading order: this file, `answers/agents.rs`, `answers/frameworks.rs`,
-//! `answers/tasks.rs`, `answers/operations.rs`. Next: `operator.rs`.
+//! Builds the response messages of the v1 operator API, independent of their encoding. `agents.rs`,
+//! `frameworks.rs`, `tasks.rs` and `operations.rs` each convert one kind of object.
 
 pub(crate) mod agents;
 pub(crate) mod frameworks;
@@ -77,7 +76,7 @@ pub(crate) fn metrics(samples: &[Sample]) -> Response {
     Response { get_metrics: Some(GetMetrics { metrics }), ..of(Type::GetMetrics) }
 }
 
-/// What a master is to those who look for it.
+/// Builds the `MasterInfo` that clients use to locate a master.
 pub(crate) fn master_info(
     cluster_id: Option<&ClusterId>,
     id: MasterId,

@@ -1,5 +1,5 @@
-//! GET_OPERATIONS (spec §5.3): operations on their way, and those of frameworks that ended and
-//! were not acknowledged. Launches are tasks, not operations. Pure. Next: `../operator.rs`.
+//! GET_OPERATIONS: pending operations, and finished framework operations that are not yet
+//! acknowledged. Launches appear as tasks instead.
 
 use proto::convert;
 use proto::mesos::v1::master::response::GetOperations;
@@ -19,13 +19,13 @@ pub(super) fn get(picture: &Picture<'_>) -> GetOperations {
     GetOperations { operations: listed.map(operation).collect() }
 }
 
-/// Those of operators are done with once they ended, and so are those whose frameworks gave them
-/// no name; where they can still be looked up is `/api/v1/operations`.
+/// Returns whether GET_OPERATIONS lists an operation. Finished ones without a framework-chosen id
+/// are found only in `/api/v1/operations`.
 fn is_listed(record: &OperationRecord) -> bool {
     !record.is_settled() || (record.own_id.is_some() && !record.is_acknowledged)
 }
 
-/// An operation with where it stands.
+/// Converts an operation with its status.
 pub(crate) fn operation(record: &OperationRecord) -> Operation {
     let uuid = Uuid { value: record.uuid().to_vec().into() };
     let state = match record.state {
@@ -41,7 +41,8 @@ pub(crate) fn operation(record: &OperationRecord) -> Operation {
             Vec::new()
         }
     };
-    // A framework knows it by its own name or by none; operators by ours.
+    // A framework sees only the id that it chose, if any. Operators see the id that the master
+    // assigned.
     let name = match &record.framework_id {
         Some(_) => record.own_id.as_ref(),
         None => Some(&record.operation_id),

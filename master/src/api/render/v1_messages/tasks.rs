@@ -1,16 +1,16 @@
-//! A task of GET_TASKS and of events (spec §5.3). Pure. Next: `operations.rs`.
+//! The task message of GET_TASKS and of events.
 
 use proto::convert::render::ShownTask;
 use proto::mesos::v1;
 
 use crate::state::frameworks::tasks::Task;
 
-/// A task with the last thing that was said of it.
+/// Converts a task with its latest status.
 pub(crate) fn task(task: &Task) -> v1::Task {
     shown(task).message()
 }
 
-/// The same, to be written without a message in between.
+/// Returns a borrowed view of a task that serializes without building a message.
 pub(crate) fn shown(task: &Task) -> ShownTask<'_> {
     ShownTask {
         name: &task.name,

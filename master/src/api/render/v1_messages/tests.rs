@@ -1,4 +1,4 @@
-//! The answers of `/api/v1`, member by member.
+//! Tests the fields of the v1 responses.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use crate::api::render::unversioned::tests::view;
 use crate::api::render::v1_state::tests::get_state;
 use crate::auth::{Authorizer, Viewer};
 
-/// The answer about a cluster of one agent to a reader who may see everything.
+/// Renders a response for a one-agent cluster and a caller who may view everything.
 fn told(answer: impl Fn(&Picture<'_>) -> Response) -> Value {
     let (view, offers, authorizer) = (view(), Offers::default(), Authorizer::default());
     let viewer = Viewer::new(&authorizer, None);

@@ -1,6 +1,7 @@
-//! GET_STATE, GET_TASKS, GET_AGENTS and SUBSCRIBED, which grow with the cluster and are made in
-//! pieces. Protobuf that is sent in parts is put together by its reader: lists grow, and members
-//! are merged ("Last One Wins"). So no length has to be known before its end. Next: `read.rs`.
+//! Streams GET_STATE, GET_TASKS, GET_AGENTS and SUBSCRIBED, which grow with the cluster.
+//!
+//! A protobuf decoder merges concatenated messages: repeated fields are appended and submessages
+//! merged. The body can therefore be sent in parts without knowing its total length.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use super::streamed_body::{Document, Joined};
 use super::usage::Usage;
 use super::v1_messages::{agents, frameworks};
 
-/// Numbers of the fields on the way from `Response` or `Event` to a task or an agent.
+/// The protobuf field numbers on the path from `Response` or `Event` to a task or agent.
 mod number {
     pub(super) const GET_STATE: u32 = 9;
     pub(super) const GET_AGENTS: u32 = 10;
@@ -35,7 +36,7 @@ mod number {
     pub(super) const RECOVERED_AGENTS: u32 = 2;
 }
 
-/// The answer to GET_STATE.
+/// Builds the GET_STATE response.
 pub(crate) fn state(source: &Arc<Source>, media: Media) -> Document {
     let get_state = Some(GetState {
         get_tasks: Some(GetTasks::default()),
@@ -52,7 +53,7 @@ pub(crate) fn state(source: &Arc<Source>, media: Media) -> Document {
     dump.document
 }
 
-/// This SUBSCRIBED, which names its heartbeat, with the state in it.
+/// Builds the given SUBSCRIBED event with the state inserted.
 pub(crate) fn subscribed(source: &Arc<Source>, media: Media, event: &Event) -> Document {
     const BEGIN: &str = r#"{"type":"SUBSCRIBED","subscribed":{"#;
     let mut dump = Dump::begin(source, media, &Event { subscribed: None, ..event.clone() });
@@ -67,7 +68,7 @@ pub(crate) fn subscribed(source: &Arc<Source>, media: Media, event: &Event) -> D
     dump.document
 }
 
-/// The answer to GET_TASKS.
+/// Builds the GET_TASKS response.
 pub(crate) fn tasks(source: &Arc<Source>, media: Media) -> Document {
     let get_tasks = Some(GetTasks::default());
     let mut dump = Dump::begin(source, media, &Message { get_tasks, ..of(Type::GetTasks) });
@@ -77,7 +78,7 @@ pub(crate) fn tasks(source: &Arc<Source>, media: Media) -> Document {
     dump.document
 }
 
-/// The answer to GET_AGENTS.
+/// Builds the GET_AGENTS response.
 pub(crate) fn agents(source: &Arc<Source>, media: Media) -> Document {
     let mut dump = Dump::begin(source, media, &of(Type::GetAgents));
     dump.in_json(r#"{"type":"GET_AGENTS","get_agents":"#);
@@ -90,7 +91,7 @@ fn of(kind: Type) -> Message {
     Message { r#type: Some(kind.into()), ..Message::default() }
 }
 
-/// An answer under way.
+/// A response being built.
 struct Dump<'a> {
     source: &'a Arc<Source>,
     media: Media,
@@ -98,7 +99,7 @@ struct Dump<'a> {
 }
 
 impl<'a> Dump<'a> {
-    /// `empty` is the answer without the elements of its lists.
+    /// Starts a response. `empty` is the message without its list elements.
     fn begin(source: &'a Arc<Source>, media: Media, empty: &impl prost::Message) -> Self {
         let mut document = Document::default();
         if media == Media::Protobuf {
@@ -107,7 +108,7 @@ impl<'a> Dump<'a> {
         Self { source, media, document }
     }
 
-    /// Adds what takes a walk over the cluster.
+    /// Appends content that needs a scan of the cluster.
     fn gather(&mut self, walk: fn(&mut Dump<'_>)) {
         let media = self.media;
         self.document.gather(self.source, move |source| {
@@ -130,7 +131,7 @@ impl<'a> Dump<'a> {
         }
     }
 
-    /// A member that protobuf gets in one part, which its reader need not put together.
+    /// Writes a field as one length-delimited protobuf value, so that the client need not merge it.
     fn whole(&mut self, number: u32, write: impl FnOnce(&mut Self)) {
         if self.media == Media::Json {
             return write(self);
@@ -142,7 +143,7 @@ impl<'a> Dump<'a> {
         });
     }
 
-    /// The member `get_state` of SUBSCRIBED.
+    /// Writes the `get_state` field of SUBSCRIBED.
     fn state_in_one(&mut self) {
         self.in_json(r#""get_state":{"get_tasks":"#);
         self.whole(number::TASKS_OF_STATE, |dump| dump.tasks(&[]));
@@ -152,7 +153,7 @@ impl<'a> Dump<'a> {
         self.in_json("},");
     }
 
-    /// `within` leads to the `GetTasks`.
+    /// Writes the tasks. `within` is the field path to `GetTasks`.
     fn tasks(&mut self, within: &'static [u32]) {
         let tasks = Tasks::all(&self.source.picture());
         for (begin, number, list) in [
@@ -168,7 +169,7 @@ impl<'a> Dump<'a> {
         self.in_json("]}");
     }
 
-    /// `within` leads to the `GetAgents`.
+    /// Writes the agents. `within` is the field path to `GetAgents`.
     fn agents(&mut self, within: &'static [u32]) {
         let (source, view) = (self.source, &self.source.view);
         self.in_json(r#"{"agents":["#);
@@ -187,7 +188,7 @@ impl<'a> Dump<'a> {
         self.in_json("]}");
     }
 
-    /// These two members of `GetState`.
+    /// Writes `get_executors` and `get_frameworks` of `GetState`.
     fn executors_and_frameworks(&mut self) {
         let (picture, usage) = (self.source.picture(), Usage::of(&self.source.view.state));
         let executors = frameworks::get_executors(&picture, &usage);

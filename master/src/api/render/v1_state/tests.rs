@@ -1,4 +1,4 @@
-//! What is made in pieces is what would be made in one.
+//! Checks that streamed responses equal those built as one message.
 
 use prost::Name;
 use proto::mesos::v1::master::event::{self, Subscribed};
@@ -10,7 +10,7 @@ use crate::api::render::unversioned::tests::{view, work};
 use crate::api::render::v1_messages::tasks::task;
 use crate::auth::{Acls, Authorizer};
 
-/// The state as one message, made in the plainest way.
+/// Builds the state as one message, as the reference.
 pub(crate) fn get_state(picture: &Picture<'_>) -> GetState {
     let mut tasks = GetTasks::default();
     for framework in picture.frameworks() {
@@ -36,7 +36,7 @@ pub(crate) fn get_state(picture: &Picture<'_>) -> GetState {
     }
 }
 
-/// The same, to the byte in JSON and to the field in protobuf.
+/// Asserts equality: byte for byte in JSON, field for field in protobuf.
 fn assert_same<M>(made: impl Fn(Media) -> Document, expected: &M)
 where
     M: Name + Default + PartialEq + std::fmt::Debug,

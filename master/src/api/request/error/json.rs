@@ -1,5 +1,4 @@
-//! The JSON form of a refusal (contract, extensions): every key always stands there but `index`.
-//! Must not decide anything. Next: `../redirect.rs`.
+//! The JSON form of an error. Every key except `index` is always present.
 
 use http::StatusCode;
 use resources::types::id::AgentId;
@@ -17,13 +16,13 @@ pub(crate) struct Report {
     pub(crate) available: Option<Vec<String>>,
     pub(crate) blocked_by: Option<Vec<String>>,
     pub(crate) hint: String,
-    /// The place of what is wrong in the list of the request.
+    /// The position of the invalid element in the request's list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) index: Option<u64>,
 }
 
 impl Failure {
-    /// The name of the status in the JSON form, that of gRPC.
+    /// Returns the gRPC code name for the HTTP status.
     pub(super) fn code(&self) -> &'static str {
         match self.status() {
             StatusCode::BAD_REQUEST
@@ -44,7 +43,7 @@ impl Failure {
         }
     }
 
-    /// The JSON form with this message.
+    /// Builds the JSON form with this message.
     pub(crate) fn report(&self, message: &str) -> Report {
         let mut report = Report {
             code: self.code(),
@@ -103,7 +102,7 @@ impl Failure {
         }
     }
 
-    /// The JSON form with the text of the answer.
+    /// Builds the JSON form with the error's own text.
     pub(crate) fn full_report(&self) -> Report {
         self.report(&self.text())
     }

@@ -1,7 +1,9 @@
-//! The one map from a refusal to a status and headers (style guide 22). Texts are Mesos' plain
-//! ones; the JSON form goes out only to who asks for it by `Holdfast-Errors: json`. Must not
-//! decide anything. Reading order: this file, `error/refused.rs` (what the state refuses),
-//! `error/text.rs`, `error/report.rs` (the JSON form). Next: `redirect.rs`.
+//! `ApiError` and its mapping to status codes and headers. Errors are plain text, as in Mesos,
+//! unless the client sends `Holdfast-Errors: json`.
+//!
+//! - `rejection.rs`: the status and text of state machine rejections
+//! - `text.rs`: messages and hints, limited to 16 KiB
+//! - `json.rs`: the JSON form
 
 mod json;
 mod rejection;
@@ -25,26 +27,26 @@ pub(crate) use json::Report;
 pub(crate) use rejection::Refused;
 pub(crate) use text::sentence;
 
-/// Names the operation that an answer is about.
+/// The response header with the operation id.
 pub(crate) const OPERATION_ID: HeaderName = HeaderName::from_static("holdfast-operation-id");
-/// Asks for errors in another form.
+/// The request header that selects the error format.
 const ERRORS: HeaderName = HeaderName::from_static("holdfast-errors");
-/// How long a client waits before it asks again where nothing better is known.
+/// The default `Retry-After` delay.
 const RETRY_DEFAULT: Duration = Duration::from_secs(1);
 
-/// Why a request has no proper answer.
+/// The reason why a request failed.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Failure {
-    /// The form is wrong; `index` is the place of the wrong element in its list.
+    /// The request is malformed. `index` is the position of the invalid element in its list.
     BadRequest {
         text: String,
         index: Option<usize>,
     },
     Unauthenticated(Realm),
-    /// Who may not do what, as a sentence.
+    /// The caller lacks a permission, described by the text.
     Forbidden(String),
     NotFound(String),
-    /// It was there, and is not kept any more.
+    /// The requested data is no longer retained.
     Gone(String),
     MethodNotAllowed {
         allowed: &'static [Method],
@@ -62,7 +64,7 @@ pub(crate) enum Failure {
         location: String,
     },
     NoLeader,
-    /// The state here is not that of the majority.
+    /// This master's state differs from the majority's.
     Quarantined,
     /// The disks of the masters are full.
     DiskFull,
@@ -83,20 +85,20 @@ pub(crate) enum Failure {
         agent_id: AgentId,
         reason: String,
     },
-    /// The state says no.
+    /// The state machine rejects the request.
     Refused(Box<Refused>),
-    /// One operation of a transaction fails by itself.
+    /// One operation of a transaction is invalid or forbidden.
     Member {
         position: usize,
         failure: Box<Failure>,
     },
-    /// The members of the cluster stay as they are, or the outcome is unknown.
+    /// A membership change failed, or its outcome is unknown.
     Members(MembershipError),
-    /// A defect of this program; the text is for the log.
+    /// A bug. The text is logged and not sent to the client.
     Internal(String),
 }
 
-/// The form in which a client wants errors.
+/// The error format that a client wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ErrorForm {
     Text,
@@ -104,7 +106,7 @@ pub(crate) enum ErrorForm {
 }
 
 impl ErrorForm {
-    /// What the request asks for.
+    /// Reads the format from the request headers.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
         match headers.get(ERRORS) {
             Some(value) if value.as_bytes().eq_ignore_ascii_case(b"json") => Self::Json,
@@ -118,12 +120,12 @@ impl Failure {
         Self::BadRequest { text: text.into(), index: None }
     }
 
-    /// A list with a wrong element in it.
+    /// Returns a 400 for an invalid list element.
     pub(crate) fn bad_element(text: impl Into<String>, index: usize) -> Self {
         Self::BadRequest { text: text.into(), index: Some(index) }
     }
 
-    /// A JSON body that cannot be decoded: 413 over a limit, otherwise 400 starting with `context`.
+    /// Converts a JSON decoding error: 413 over a limit, otherwise 400 starting with `context`.
     pub(crate) fn of_json(context: &str, error: JsonError) -> Self {
         match error {
             JsonError::Limit(exceeded) => Self::OverLimit(exceeded.to_string()),
@@ -131,7 +133,7 @@ impl Failure {
         }
     }
 
-    /// The same for a JSON array, with the position of the bad element if there is one.
+    /// Like `from_json`, for an array, with the position of the invalid element if known.
     pub(crate) fn of_json_list(context: &str, (index, error): (Option<usize>, JsonError)) -> Self {
         match (index, error) {
             (_, JsonError::Syntax(reason)) => Self::bad_request(format!("{context}: {reason}")),
@@ -142,7 +144,7 @@ impl Failure {
         }
     }
 
-    /// The same for a protobuf body.
+    /// Like `from_json`, for a protobuf body.
     pub(crate) fn of_binary(context: &str, error: BinaryError) -> Self {
         match error {
             BinaryError::Limit(exceeded) => Self::OverLimit(exceeded.to_string()),
@@ -150,7 +152,7 @@ impl Failure {
         }
     }
 
-    /// The status of the answer.
+    /// Returns the HTTP status code.
     pub(crate) fn status(&self) -> StatusCode {
         match self {
             Self::BadRequest { .. } => StatusCode::BAD_REQUEST,
@@ -177,7 +179,7 @@ impl Failure {
         }
     }
 
-    /// The operation that the answer is about.
+    /// Returns the id of the operation that the error concerns.
     pub(crate) fn operation_id(&self) -> Option<&OperationId> {
         match self {
             Self::OutcomeUnknown { operation_id } => operation_id.as_ref(),
@@ -207,7 +209,7 @@ impl Failure {
         }
     }
 
-    /// `host:port` of the leader, of a redirect.
+    /// Returns the leader's `host:port` if this is a redirect.
     pub(crate) fn leader(&self) -> Option<&str> {
         match self {
             Self::Redirect { location } => location.strip_prefix("//")?.split('/').next(),
@@ -263,7 +265,7 @@ impl Failure {
         }
     }
 
-    /// The answer to the client.
+    /// Converts the error into an HTTP response.
     pub(crate) fn into_response(self, form: ErrorForm) -> Response {
         let text = self.text();
         let (body, content_type) = match form {
@@ -312,8 +314,7 @@ impl From<Forbidden> for Failure {
     }
 }
 
-/// The status of a membership that did not change: 409 for what stands in the way, 503 for what
-/// passes by itself.
+/// Maps a membership error to a status: 409 if the operator must act, 503 if it is transient.
 const fn members(error: &MembershipError) -> StatusCode {
     match error {
         MembershipError::NotAMember { .. } => StatusCode::NOT_FOUND,
@@ -333,7 +334,7 @@ const fn members(error: &MembershipError) -> StatusCode {
     }
 }
 
-/// Seconds for `Retry-After`, at least one.
+/// Formats a `Retry-After` value, rounded up to at least one second.
 fn whole_seconds(duration: Duration) -> String {
     duration.as_millis().div_ceil(1000).max(1).to_string()
 }

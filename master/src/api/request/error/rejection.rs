@@ -1,5 +1,4 @@
-//! What the state refuses, as an answer: status and text, in Mesos' words where Mesos has them.
-//! Must not decide anything. Next: `text.rs`.
+//! The status codes and texts of state machine rejections, in Mesos' wording where Mesos has one.
 
 use http::StatusCode;
 
@@ -7,20 +6,21 @@ use crate::auth::Viewer;
 use crate::state::TaskName;
 use crate::state::command::rejection::{QuotaRefusal, Rejection, list};
 
-/// A rejection with what the edge knows of it.
+/// A rejection with the context needed to report it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Refused {
     pub(crate) rejection: Rejection,
-    /// The place of the wrong element in the list of the request.
+    /// The position of the invalid element in the request's list.
     pub(crate) index: Option<usize>,
-    /// Whether the asker may not see what is there: only what was asked for is repeated.
+    /// Whether the caller may not view the existing resources or tasks. The error then repeats only
+    /// the request.
     pub(crate) is_veiled: bool,
-    /// Whether the leader said so, and not this edge.
+    /// Whether the rejection came from the leader and not from validation in the API layer.
     pub(crate) is_decided: bool,
 }
 
 impl Refused {
-    /// A rejection as this reader may see it.
+    /// Wraps a rejection, redacted as this caller requires.
     pub(crate) fn new(rejection: Rejection, viewer: &Viewer<'_>) -> Self {
         let hides_tasks = !rejection.tasks().is_empty() && !viewer.sees_every_task();
         let is_veiled = hides_tasks || !rejection.resources().into_iter().all(|r| viewer.sees(r));
@@ -65,12 +65,12 @@ impl Refused {
         }
     }
 
-    /// Whether the answer says when to come again.
+    /// Returns whether the response has a `Retry-After` header.
     pub(super) fn asks_to_come_again(&self) -> bool {
         matches!(self.status(), StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS)
     }
 
-    /// The place in the request: that of the transaction's operation, else of the element.
+    /// Returns the position of the failed transaction operation, or else of the invalid element.
     pub(super) fn place(&self) -> Option<u64> {
         match &self.rejection {
             Rejection::Member { position, .. } => Some(*position),
@@ -153,7 +153,7 @@ impl Refused {
     }
 }
 
-/// What is wanted and what is there, and what stands in the way.
+/// Describes a shortage: the wanted and available resources, and their current holders.
 fn shortage(rejection: &Rejection) -> String {
     let Rejection::Insufficient { agent_id, wanted, available, blocked_by, volumes, tasks } =
         rejection
@@ -187,8 +187,8 @@ fn used_by(tasks: &[TaskName]) -> String {
     format!("; used by tasks {}", names.join(", "))
 }
 
-/// The place that a reason of form begins with: `resources[1]: …`. The replicated rejection
-/// holds it as text alone.
+/// Parses the index from a reason such as `resources[1]: …`. The replicated rejection stores it
+/// only as text.
 fn place_in(reason: &str) -> Option<u64> {
     let (list, rest) = reason.split_once('[')?;
     let (index, _) = rest.split_once("]: ")?;

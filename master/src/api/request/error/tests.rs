@@ -1,4 +1,4 @@
-//! The status, text and headers of every refusal, and its JSON form.
+//! Tests the status, text, headers and JSON form of every error.
 
 use resources::cluster::message::Retry;
 use resources::resource::Resource;
@@ -38,7 +38,7 @@ fn check(failure: &Failure, status: u16, text: &str, header: Option<(&str, &str)
     }
 }
 
-/// Every kind of refusal by the state with its status and a part of its text.
+/// Returns rejections with their expected status and a fragment of their text.
 fn rejections() -> Vec<(Rejection, u16, &'static str)> {
     let (agent_id, operation_id) = (agent_id(), operation_id());
     let id = || agent_id.clone();
@@ -132,7 +132,7 @@ fn failures_of_the_edge() {
     let location = "//h:1/master/x".to_owned();
     check(&Failure::Redirect { location }, 307, "", Some(("location", "//h:1/master/x")));
     check(&Failure::NoLeader, 503, "No leader elected", Some(("retry-after", "1")));
-    check(&Failure::DiskFull, 507, "only what frees something", Some(("retry-after", "1")));
+    check(&Failure::DiskFull, 507, "only calls that free", Some(("retry-after", "1")));
     check(&Failure::Quarantined, 503, "is being rebuilt", Some(("retry-after", "1")));
     check(&ProposeFailure::NoLeader.into(), 503, "No leader elected", None);
     let retry_after = Duration::from_millis(1200);
@@ -176,7 +176,7 @@ fn the_json_form_has_every_key() {
     assert_eq!((&element["index"], &element["code"]), (&json!(2), &json!("InvalidArgument")));
 }
 
-/// Every error names its object, what was wanted and is there, and the next step.
+/// Every error names its object, the wanted and available amounts, and the next step.
 #[test]
 fn u02_each_json_error_helps() {
     for (rejection, _, _) in rejections() {
@@ -195,7 +195,7 @@ fn u02_each_json_error_helps() {
     assert!(hints["hint"].as_str().unwrap().contains("access control"));
 }
 
-/// What a reader may not see is not told by an error either (Z03).
+/// Errors do not reveal anything that the caller may not view (Z03).
 #[test]
 fn z03_errors_keep_secrets() {
     let acls = r#"{"view_roles":[{"principals":{"type":"ANY"},"roles":{"type":"NONE"}}]}"#;

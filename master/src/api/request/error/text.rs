@@ -1,5 +1,4 @@
-//! The texts of refusals, and the next step for whoever gets one. What a client sent is repeated
-//! within bounds: no number of hundreds of digits, no megabytes. Next: `report.rs`.
+//! Error messages and hints. Client input that a message repeats is truncated.
 
 use std::fmt::Write as _;
 
@@ -7,15 +6,15 @@ use raft::MembershipError;
 
 use super::Failure;
 
-/// Longest text of an answer.
+/// The maximum length of an error text.
 const TEXT_BYTES_MAX: usize = 16 << 10;
-/// Longest row of digits that is repeated as it is.
+/// The longest run of digits that is repeated in full.
 const DIGITS_MAX: usize = 40;
-/// How much of a longer one is.
+/// The number of digits kept from a longer run.
 const DIGITS_SHOWN: usize = 12;
 
 impl Failure {
-    /// The text of the answer; Mesos' own words where Mesos has them.
+    /// Returns the error message, in Mesos' wording where Mesos has one.
     pub(super) fn text(&self) -> String {
         tame(match self {
             Self::BadRequest { text, .. }
@@ -44,19 +43,20 @@ impl Failure {
             Self::Redirect { .. } => String::new(),
             Self::NoLeader => "No leader elected".to_owned(),
             Self::DiskFull => {
-                "The disks of the masters are full: only what frees something is taken".to_owned()
+                "The masters' disks are full: only calls that free resources are accepted"
+                    .to_owned()
             }
             Self::Quarantined => {
-                "The state of this master is not that of the majority, and is being rebuilt"
+                "The state of this master differs from the majority's and is being rebuilt"
                     .to_owned()
             }
             Self::Overloaded { what, .. } => format!("Overloaded: {what}"),
             Self::OutcomeUnknown { operation_id: None } => {
-                "The outcome of the call is unknown: it may or may not be carried out".to_owned()
+                "The outcome of the call is unknown: it may or may not take effect".to_owned()
             }
             Self::OutcomeUnknown { operation_id: Some(operation_id) } => format!(
-                "The outcome of operation {operation_id} is unknown: it may or may not be carried \
-                 out"
+                "The outcome of operation {operation_id} is unknown: it may or may not take \
+                 effect"
             ),
             Self::NotSettled { operation_id, agent_id, waited } => {
                 let who = match agent_id {
@@ -81,46 +81,46 @@ impl Failure {
         })
     }
 
-    /// The next step.
+    /// Returns a hint on what to do next.
     pub(super) fn hint(&self) -> String {
         match self {
             Self::BadRequest { .. } => "Correct the request; nothing was done",
-            Self::Unauthenticated(_) => "Send the credentials of a principal by Basic",
+            Self::Unauthenticated(_) => "Send credentials with HTTP Basic authentication",
             Self::Forbidden(_) => "Ask for a rule in the access control lists; nothing was done",
             Self::NotFound(_) => "Check the path or the id; finished operations are forgotten",
-            Self::Gone(_) => "Read the state anew and go on from there",
-            Self::MethodNotAllowed { .. } => "Use a method that Allow names",
+            Self::Gone(_) => "Read the current state and continue from there",
+            Self::MethodNotAllowed { .. } => "Use a method from the Allow header",
             Self::NotAcceptable => "Accept application/json or application/x-protobuf",
             Self::UnsupportedMediaType => "Send application/json or application/x-protobuf",
             Self::TooLarge { .. } | Self::OverLimit(_) => "Split the request",
             Self::NotImplemented(_) => "Use a version that serves it; nothing was done",
-            Self::Redirect { .. } => "Ask the leader named by Location",
+            Self::Redirect { .. } => "Send the request to the URL in the Location header",
             Self::NoLeader => "Try again; the masters are electing a leader",
-            Self::Quarantined => "Ask another master",
+            Self::Quarantined => "Send the request to another master",
             Self::DiskFull => {
-                "Make room on the masters' disks; until then resources can only be freed"
+                "Free space on the masters' disks; until then resources can only be freed"
             }
             Self::Overloaded { .. } => "Try again after Retry-After seconds",
             Self::OutcomeUnknown { operation_id: None } => {
-                "Look whether it was done, or ask again under the same Idempotency-Key"
+                "Check whether it took effect, or retry with the same Idempotency-Key"
             }
             Self::OutcomeUnknown { .. } | Self::NotSettled { .. } => {
-                "Ask for /api/v1/operations/<id> or /api/v1/transactions/<id>"
+                "Check /api/v1/operations/<id> or /api/v1/transactions/<id>"
             }
             Self::AgentFailed { .. } => "Remove the cause on the agent and try again",
             Self::Refused(refused) if refused.is_veiled => {
-                "Ask for less, or ask somebody who may see the role"
+                "Request less, or ask a principal who may view the role"
             }
             Self::Refused(refused) => return refused.rejection.hint(),
             Self::Member { failure, .. } => return failure.hint(),
             Self::Members(error) => members(error),
-            Self::Internal(_) => "Look at the master's log and report this as a defect",
+            Self::Internal(_) => "Check the master's log and report this as a bug",
         }
         .to_owned()
     }
 }
 
-/// The next step when the members stay as they are.
+/// Returns the hint for a failed membership change.
 const fn members(error: &MembershipError) -> &'static str {
     match error {
         MembershipError::NotLeader { .. } | MembershipError::NoQuorum => {
@@ -129,9 +129,9 @@ const fn members(error: &MembershipError) -> &'static str {
         MembershipError::InProgress | MembershipError::Stopped => {
             "Try again after Retry-After seconds"
         }
-        MembershipError::NotAMember { .. } => "Look at the members: holdfast server list",
+        MembershipError::NotAMember { .. } => "List the members: holdfast server list",
         MembershipError::AlreadyMember { .. } => {
-            "Remove it first, or replace it by itself at the new address"
+            "Remove it first, or replace it with the same id at the new address"
         }
         MembershipError::AddressTaken { .. } => "Give the new master an address of its own",
         MembershipError::Unreachable { .. } => {
@@ -143,24 +143,24 @@ const fn members(error: &MembershipError) -> &'static str {
         MembershipError::NotCaughtUp { .. } => {
             "Wait until its lag in holdfast server list is small, and try again"
         }
-        MembershipError::NotAnswering { .. } => "Start it, or see why its peers do not hear it",
+        MembershipError::NotAnswering { .. } => "Start it, or check its network connectivity",
         MembershipError::QuorumLost { .. } => {
-            "Bring silent masters back first, or remove or replace those that are lost"
+            "Restore the unresponsive masters first, or remove or replace those that are lost"
         }
-        MembershipError::Impossible { .. } => "Look at the members: holdfast server list",
+        MembershipError::Impossible { .. } => "List the members: holdfast server list",
         MembershipError::Unknown => {
-            "Look at the members before the call is repeated, which does no harm"
+            "Check the members, then repeat the call if needed; it is idempotent"
         }
     }
 }
 
-/// Begins a text with a capital.
+/// Capitalizes the first letter.
 pub(crate) fn sentence(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
-/// Cuts rows of digits and the text itself to what somebody can read.
+/// Truncates long runs of digits and the text as a whole.
 fn tame(text: String) -> String {
     let is_long = |digits: usize| digits > DIGITS_MAX;
     let mut tamed = String::new();

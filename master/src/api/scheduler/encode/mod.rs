@@ -1,5 +1,5 @@
-//! Events of a stream as its records: in the words that the framework understands, one compact
-//! record each. Pure. Must not know how they travel. Next: `calls.rs`.
+//! Encodes scheduler events as RecordIO records, in the resource format that the framework's
+//! capabilities require.
 
 use axum::body::Bytes;
 use edge::media::Media;
@@ -18,14 +18,14 @@ use crate::leader::types::scheduler::{InverseOffer, Offer, SchedulerEvent};
 use crate::state::command::{FeedbackState, Notice, OperationStatus};
 use crate::state::operations::OperationState;
 
-/// Time between heartbeats, told to clients (spec §4.2).
+/// The heartbeat interval announced to clients.
 const HEARTBEAT_SECONDS: f64 = 15.0;
 
-/// Makes records of one stream.
+/// Encodes the events of one stream.
 pub(super) struct Encoder {
     media: Media,
     master: Option<v1::MasterInfo>,
-    /// Known from the first event on; a stream that refuses its framework never needs it.
+    /// The framework's wire format. Set by the first event; a rejected stream never needs it.
     dialect: Option<Dialect>,
 }
 
@@ -38,7 +38,7 @@ impl Encoder {
         self.media
     }
 
-    /// The record of an event; none for one that only says how to speak from here on.
+    /// Encodes an event, or returns `None` for one that only changes the format.
     pub(super) fn record(&mut self, event: SchedulerEvent) -> Option<Bytes> {
         let event = self.event(event)?;
         Some(records::frame(self.media, &event))

@@ -1,4 +1,4 @@
-//! Events as frameworks read them.
+//! Tests the encoded events that frameworks receive.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ fn encoder(capabilities: &[&str]) -> Encoder {
     encoder
 }
 
-/// One event is one record: its length in bytes, a line feed, and so many bytes in one line.
+/// Encodes an event and checks its framing: the length in bytes, a line feed and a one-line body.
 fn read(encoder: &mut Encoder, event: SchedulerEvent) -> Value {
     let record = encoder.record(event).expect("an event for the wire");
     let text = std::str::from_utf8(&record).unwrap();

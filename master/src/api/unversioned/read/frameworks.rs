@@ -1,4 +1,4 @@
-//! `/frameworks` (spec §6.2): all frameworks, or the one with an id. Next: `tasks.rs`.
+//! `/frameworks`: all frameworks, or the one with a given id.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(crate) fn frameworks(source: &Arc<Source>, incoming: &Incoming) -> Result<Re
     })
 }
 
-/// The lists of frameworks that `/state` has too.
+/// Builds the framework lists, which `/state` also has.
 pub(crate) fn lists(picture: &Picture<'_>, id: Option<&str>) -> Document {
     let (mut document, usage) = (Document::default(), &Usage::of(&picture.view.state));
     let live: Vec<_> = picture.frameworks().collect();
@@ -45,7 +45,7 @@ pub(crate) fn lists(picture: &Picture<'_>, id: Option<&str>) -> Document {
     document
 }
 
-/// A framework with its tasks, of which there may be very many.
+/// Appends a framework and its tasks, which can be very many.
 fn add(document: &mut Document, shape: &FrameworkShape<'_>) {
     document.text(open_object(shape));
     let tasks = Tasks::of(&shape.picture, shape.framework);

@@ -1,7 +1,6 @@
-//! The unversioned reads (spec §6.2): `/slaves`, `/roles`, `/flags`, `/version`, metrics and
-//! health, as JSON or JSONP. Must not know the shape of an agent: `shapes.rs` does. Reading
-//! order: this file, `read/slaves.rs`, `read/frameworks.rs`, `read/tasks.rs`, `read/overview.rs`
-//! (`/state-summary`), `read/state.rs`. Next: `extension.rs`.
+//! The unversioned read endpoints. This file has health, version, flags, roles and metrics, and the
+//! JSON and JSONP helpers. `slaves.rs`, `frameworks.rs`, `tasks.rs`, `summary.rs` and `state.rs`
+//! serve the endpoints that grow with the cluster.
 
 pub(crate) mod frameworks;
 mod slaves;
@@ -37,12 +36,12 @@ pub(crate) use self::state::state;
 pub(crate) use self::summary::overview;
 pub(crate) use self::tasks::tasks;
 
-/// The process lives.
+/// Returns 200 while the process is running.
 pub(crate) fn health() -> Response {
     Response::new(Body::empty())
 }
 
-/// Whether this master knows a leader and has applied what it knows to be committed.
+/// Returns 200 if this master knows a leader and has applied all entries it knows to be committed.
 pub(crate) fn ready(app: &App) -> Result<Response, Failure> {
     let status = app.handle.status();
     if app.gate.standing() == Standing::Nowhere {
@@ -50,7 +49,7 @@ pub(crate) fn ready(app: &App) -> Result<Response, Failure> {
     }
     if status.applied < status.committed {
         return Err(Failure::Overloaded {
-            what: "this master has not applied everything yet",
+            what: "this master has not applied all committed entries yet",
             retry_after: std::time::Duration::from_secs(1),
         });
     }
@@ -63,7 +62,7 @@ pub(crate) fn version(incoming: &Incoming) -> Result<Response, Failure> {
 
 pub(crate) fn flags(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
     if !app.viewer(incoming).sees_flags() {
-        return Err(Failure::Forbidden("the flags are not for everybody to see".to_owned()));
+        return Err(Failure::Forbidden("not authorized to view the flags".to_owned()));
     }
     json(incoming, &BTreeMap::from([("flags", &app.config.flags)]))
 }
@@ -85,7 +84,7 @@ pub(crate) fn roles(
     json(incoming, &Roles::of(picture, app.config.whitelist.as_ref()))
 }
 
-/// The metrics of this moment, of this master.
+/// Samples this master's metrics.
 pub(crate) async fn samples(app: &App) -> Vec<Sample> {
     let status = app.handle.status();
     let mut facts = Facts {
@@ -95,7 +94,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
         counts: app.handle.counts(),
         ..Facts::default()
     };
-    // A stale view waits for nobody; while there is none the rest is known all the same.
+    // A stale read does not block. If it fails, the other metrics are still reported.
     if let Ok(view) = app.handle.view(Consistency::Stale).await {
         if facts.is_leader {
             let connected = view.sessions.keys().filter_map(|id| view.state.agent(id));
@@ -111,8 +110,8 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
     metrics::samples(&facts, &app.counters)
 }
 
-/// For GET_METRICS, which everybody may call: who may not read the endpoint learns of no role and
-/// no framework.
+/// Samples the metrics for GET_METRICS, which anyone may call. Per-role and per-framework metrics
+/// are omitted unless the caller may read the metrics endpoint.
 pub(crate) async fn samples_for(app: &App, incoming: &Incoming) -> Vec<Sample> {
     let mut samples = samples(app).await;
     if may_read_metrics(app, incoming).is_err() {
@@ -121,11 +120,11 @@ pub(crate) async fn samples_for(app: &App, incoming: &Incoming) -> Vec<Sample> {
     samples
 }
 
-/// Rules on endpoints name Mesos' path of the metrics; they hold for both forms.
+/// Checks the ACLs on `/metrics/snapshot`, which cover both metrics formats.
 fn may_read_metrics(app: &App, incoming: &Incoming) -> Result<(), Failure> {
     match app.viewer(incoming).reads("/metrics/snapshot") {
         true => Ok(()),
-        false => Err(Failure::Forbidden("the metrics are not for everybody to see".to_owned())),
+        false => Err(Failure::Forbidden("not authorized to view the metrics".to_owned())),
     }
 }
 
@@ -149,12 +148,12 @@ pub(crate) async fn metrics_snapshot(app: &App, incoming: &Incoming) -> Result<R
     json(incoming, &named.collect::<BTreeMap<&str, f64>>())
 }
 
-/// Room for most answers, so that they are not moved while they grow.
+/// The initial buffer capacity, enough for most responses.
 const TYPICAL_BYTES: usize = 2_048;
-/// Bytes of a list that are kept in one block until they are sent.
+/// The size of the blocks in which a serialized list is buffered.
 const LIST_PART_BYTES: usize = 32 << 10;
 
-/// A value as JSON, or as a call of the function that `?jsonp=` names.
+/// Responds with a value as JSON, or as JSONP if `?jsonp=` is given.
 pub(crate) fn json(incoming: &Incoming, value: &impl Serialize) -> Result<Response, Failure> {
     let function = function(incoming)?;
     let mut body = Vec::with_capacity(TYPICAL_BYTES);
@@ -163,7 +162,7 @@ pub(crate) fn json(incoming: &Incoming, value: &impl Serialize) -> Result<Respon
         body.push(b'(');
     }
     serde_json::to_writer(&mut body, value)
-        .map_err(|error| Failure::Internal(format!("an answer cannot be written: {error}")))?;
+        .map_err(|error| Failure::Internal(format!("cannot serialize the response: {error}")))?;
     if function.is_some() {
         body.extend_from_slice(b");");
     }
@@ -172,8 +171,8 @@ pub(crate) fn json(incoming: &Incoming, value: &impl Serialize) -> Result<Respon
     Ok(response)
 }
 
-/// The same of a list, whose entries take several times the memory of their text: each is written
-/// before the next one is made, and what is sent is let go.
+/// Like `json`, for a list. Entries take several times the memory of their JSON, so each is
+/// serialized before the next is built, and blocks are freed as they are sent.
 pub(crate) fn list(
     incoming: &Incoming,
     entries: impl Iterator<Item = impl Serialize>,
@@ -196,7 +195,7 @@ pub(crate) fn list(
     })
 }
 
-/// The same of a message of Mesos.
+/// Like `json`, for a Mesos protobuf message.
 pub(crate) fn message(
     incoming: &Incoming,
     message: &impl prost::Name,
@@ -204,7 +203,7 @@ pub(crate) fn message(
     document(incoming, |document| document.text(proto::json::encode(message)))
 }
 
-/// The same of what is made in pieces.
+/// Like `json`, for a streamed body.
 fn document(incoming: &Incoming, write: impl FnOnce(&mut Document)) -> Result<Response, Failure> {
     let function = function(incoming)?;
     let mut document = Document::default();
@@ -225,7 +224,7 @@ fn content_type(function: Option<&str>) -> HeaderValue {
     }
 }
 
-/// Whose argument the answer is to be (`?jsonp=`).
+/// Returns the JSONP callback name, if any.
 fn function(incoming: &Incoming) -> Result<Option<&str>, Failure> {
     match incoming.query()?.get("jsonp").map(String::as_str) {
         Some(function) if !is_function(function) => {
@@ -235,7 +234,7 @@ fn function(incoming: &Incoming) -> Result<Option<&str>, Failure> {
     }
 }
 
-/// An object that goes on: without its last brace.
+/// Serializes an object without its closing brace, so that more fields can follow.
 fn open_object(value: &impl Serialize) -> Vec<u8> {
     let mut text = Vec::new();
     put(value, &mut text);
@@ -243,12 +242,13 @@ fn open_object(value: &impl Serialize) -> Vec<u8> {
     text
 }
 
-/// Prints an element of a list. Plain values print into memory.
+/// Appends a value as JSON.
 fn put(value: &impl Serialize, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, value).expect("plain values print into memory");
+    serde_json::to_writer(out, value).expect("serializing plain values to memory cannot fail");
 }
 
-/// Whether a text can be the name of a function: what is echoed must not be a script.
+/// Returns whether a text is a safe callback name. It is echoed, so it must not allow script
+/// injection.
 fn is_function(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "_$.[]".contains(c))
 }

@@ -1,5 +1,4 @@
-//! The lists of agents that `/slaves` and `/state` have (spec §6.2), made while they are sent.
-//! Next: `frameworks.rs`.
+//! The streamed agent lists of `/slaves` and `/state`.
 
 use std::sync::Arc;
 
@@ -10,8 +9,8 @@ use crate::api::render::streamed_body::{Document, Joined};
 use crate::api::render::unversioned::{Detail, RecoveredSlave, Slave};
 use crate::state::Agent;
 
-/// All agents, or the one with this id: `slaves` and `recovered_slaves`, and in full the
-/// `unreachable_slaves` too, of which `/state` has the number under that name.
+/// Builds `slaves` and `recovered_slaves`, for all agents or one. `Detail::Full` adds the list
+/// `unreachable_slaves`; in `/state` that key is a count.
 pub(super) fn lists(source: &Arc<Source>, slave_id: Option<&str>, detail: Detail) -> Document {
     let (mut document, picture) = (Document::default(), source.picture());
     let is_wanted = |agent: &&Arc<Agent>| slave_id.is_none_or(|id| agent.id.as_str() == id);

@@ -1,5 +1,4 @@
-//! `/state` (spec §6.2): this master, who leads, agents, and frameworks with all their tasks.
-//! Next: `../extension.rs`.
+//! `/state`: this master, the leader, the agents, and the frameworks with their tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use crate::api::request::redirect::Standing as Leading;
 use crate::leader::View;
 use crate::metrics;
 
-/// Everything that is no list.
+/// The fields of `/state` that precede the agent and framework lists.
 #[derive(Serialize)]
 struct Head<'a> {
     #[serde(flatten)]
@@ -43,7 +42,7 @@ struct Head<'a> {
     flags: Option<&'a BTreeMap<String, String>>,
 }
 
-/// Who leads, as `/state` says it.
+/// The leader as `/state` reports it.
 #[derive(Serialize)]
 struct LeaderInfo {
     id: String,

@@ -1,5 +1,4 @@
-//! `/state-summary` (spec §6.2): agents and frameworks with their sums, and how many tasks of
-//! which state each has. Next: `state.rs`.
+//! `/state-summary`: agents and frameworks with their resource totals and task counts by state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +17,7 @@ use crate::api::render::usage::Usage;
 use crate::api::request::Incoming;
 use crate::api::request::error::Failure;
 
-/// The body.
+/// The body of `/state-summary`.
 #[derive(Serialize)]
 struct Overview<'a, S: Serialize, F: Serialize> {
     hostname: &'a str,
@@ -55,7 +54,7 @@ impl Serialize for FrameworkOverview<'_> {
     }
 }
 
-/// Tasks counted from both sides.
+/// Task counts by agent and by framework.
 #[derive(Default)]
 struct Census<'a> {
     agents: BTreeMap<&'a AgentId, (Counts, BTreeSet<&'a FrameworkId>)>,

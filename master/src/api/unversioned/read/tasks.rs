@@ -1,5 +1,4 @@
-//! `/tasks` (spec §6.2): tasks of all frameworks, those that ended among them, page by page.
-//! Next: `overview.rs`.
+//! `/tasks`: the tasks of all frameworks, including completed ones, with pagination.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +13,7 @@ use crate::api::request::Incoming;
 use crate::api::request::error::Failure;
 use crate::state::frameworks::tasks::Task;
 
-/// Tasks on a page where the client does not say.
+/// The default page size.
 const LIMIT_DEFAULT: usize = 100;
 
 pub(crate) fn tasks(picture: &Picture<'_>, incoming: &Incoming) -> Result<Response, Failure> {
@@ -28,7 +27,7 @@ pub(crate) fn tasks(picture: &Picture<'_>, incoming: &Incoming) -> Result<Respon
     })
 }
 
-/// Every task on record.
+/// Returns every known task that the caller may view.
 fn all<'a>(picture: &Picture<'a>) -> impl Iterator<Item = &'a Task> {
     let frameworks = picture.frameworks().chain(picture.completed_frameworks());
     frameworks.flat_map(move |framework| {
@@ -36,7 +35,7 @@ fn all<'a>(picture: &Picture<'a>) -> impl Iterator<Item = &'a Task> {
     })
 }
 
-/// What a client asks for.
+/// The query parameters of `/tasks`.
 #[derive(Debug, PartialEq, Eq)]
 struct Page {
     framework_id: Option<String>,
@@ -53,8 +52,8 @@ enum Order {
 }
 
 impl Page {
-    /// A number that cannot be read counts as none, and a limit below zero is no limit, as in
-    /// Mesos.
+    /// Parses the query. As in Mesos, an unparsable number is ignored and a negative limit means no
+    /// limit.
     fn of(query: &BTreeMap<String, String>) -> Self {
         let number = |key: &str| query.get(key).and_then(|text| text.parse::<i64>().ok());
         let limit = number("limit").map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
@@ -86,8 +85,8 @@ impl Page {
     }
 }
 
-/// Mesos goes by the time of the first status, and takes tasks of which nothing was said for the
-/// oldest. Only the last status is kept here; the launch is what the first one followed.
+/// Returns a task's sort key. Mesos sorts by the time of the first status, with tasks that have
+/// none first. Only the latest status is stored here, so the launch time is used instead.
 fn age(task: &Task) -> (bool, Timestamp, &str, &str) {
     let has_status = task.status().is_some();
     (has_status, task.launched_at, task.framework_id.as_str(), task.task_id.as_str())

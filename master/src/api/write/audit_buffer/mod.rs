@@ -1,6 +1,9 @@
-//! Requests that the log does not decide: refused at this edge, or only tried. They are gathered,
-//! equal ones as one, and told to the log at most once a second, so that nobody can fill it by
-//! asking. Must not know how the log is read: that is `audit.rs`. Next: `audit.rs`.
+//! Audits requests that never reach the log: those rejected by the API layer, and dry runs.
+//! Identical requests are merged, and the buffer is flushed at most once a second, so that clients
+//! cannot flood the log.
+//!
+//! - `queue.rs`: the bounded buffer
+//! - `warnings.rs`: rate-limited log lines for denied access
 
 mod queue;
 mod warnings;
@@ -31,26 +34,26 @@ use crate::state::Rule;
 use crate::state::command::audit::Subject;
 use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, SourceAddr, level};
 
-/// Shortest time between two commands of them.
+/// The minimum time between flushes.
 const TELL_INTERVAL: Duration = Duration::from_secs(1);
-/// How much of a text is kept.
+/// Recorded texts are truncated to this length.
 const TEXT_BYTES_MAX: usize = 200;
-/// Resources that are named of what a request takes, and of what it makes.
+/// The maximum number of consumed, and of produced, resources recorded per request.
 const NAMED_MAX: usize = 3;
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// What was refused or tried since the log was last told.
+/// The rejected and dry-run requests since the last flush.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
     gathered: Mutex<Gathered>,
     warnings: Warnings,
 }
 
-/// How a request was made.
+/// The request options that determine how it is audited.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Manner {
     is_dry: bool,
-    /// Whether a refusal of the leader's stands in the log, as it does under a key.
+    /// Whether a rejection by the leader is written to the log, as it is with an idempotency key.
     is_logged: bool,
 }
 
@@ -59,7 +62,8 @@ impl Manner {
         Self { is_dry: options.earnest == Earnest::DryRun, is_logged: options.key.is_some() }
     }
 
-    /// What is to be noted; none where the log has it, or it may come again.
+    /// Returns the outcome to record, or `None` if it is already in the log or is not a client
+    /// error.
     fn outcome(self, failure: Option<&Failure>) -> Option<EdgeOutcome> {
         let Some(failure) = failure else { return self.is_dry.then_some(EdgeOutcome::Tried) };
         let is_decided = matches!(failure, Failure::Refused(refused) if refused.is_decided);
@@ -72,9 +76,9 @@ impl Manner {
 }
 
 impl Refusals {
-    /// Takes note of a request at its end, unless that was done with more knowledge.
+    /// Records a finished request, unless its handler has already done so in more detail.
     pub(crate) fn note(&self, incoming: &Incoming, failure: Option<&Failure>) {
-        // Many clients send their credentials only after a first 401: that is not worth a line.
+        // Many clients send credentials only after a first 401, so warn only about wrong ones.
         if matches!(failure, Some(Failure::Unauthenticated(_)))
             && incoming.headers().contains_key(AUTHORIZATION)
         {
@@ -96,7 +100,7 @@ impl Refusals {
         }
     }
 
-    /// The same of a call that was refused before it was understood.
+    /// Records a gRPC call that was rejected before it was decoded.
     pub(crate) fn note_call(&self, incoming: &Incoming, call: &str, failure: &Failure) {
         if matches!(failure, Failure::Unauthenticated(_)) {
             self.warnings.refused(&incoming.source, None, call, "missing or wrong credential");
@@ -120,7 +124,7 @@ impl Refusals {
         self.gathered.lock().add(request_of(source, principal, CALL, outcome));
     }
 
-    /// The same of one operation or a transaction.
+    /// Records an operation or a transaction.
     pub(super) fn note_operations(
         &self,
         (incoming, manner): (&Incoming, Manner),
@@ -138,7 +142,7 @@ impl Refusals {
         self.gathered.lock().add(EdgeRequest { subject, ..request(incoming, call, outcome) });
     }
 
-    /// The same of a rule.
+    /// Records a rule.
     pub(super) fn note_rule(
         &self,
         (incoming, manner): (&Incoming, Manner),
@@ -151,7 +155,7 @@ impl Refusals {
         }
     }
 
-    /// Under the name that the log would have given it.
+    /// Records a command under the call name it would have in the log.
     fn add_command(
         &self,
         incoming: &Incoming,
@@ -165,7 +169,8 @@ impl Refusals {
     }
 }
 
-/// Tells the log, through whoever leads. Never returns.
+/// Periodically proposes the buffered requests, through the leader if this is a follower. Never
+/// returns.
 pub(crate) async fn tell(app: Arc<App>) {
     let gathered = &app.refusals.gathered;
     loop {
@@ -176,23 +181,23 @@ pub(crate) async fn tell(app: Arc<App>) {
             continue;
         }
         let Some(kind) = gathered.lock().take(level) else { continue };
-        // Rather twice than not at all.
+        // Requeue on failure: a duplicate record is better than a lost one.
         if let Err(error) = app.handle.propose_or_relay(kind.clone()).await {
-            tracing::debug!(%error, "requests wait for the trail");
+            tracing::debug!(%error, "cannot flush the audit buffer; will retry");
             gathered.lock().add_all(kind);
         }
     }
 }
 
-/// Tells the log of something that is about to be done without it. Before, and not after: this
-/// master may not lead by then.
+/// Records an action that bypasses the log. It is recorded first, because this master may no longer
+/// lead afterwards.
 pub(crate) async fn announce(app: &App, incoming: &Incoming, call: &str) {
     let requests = vec![request(incoming, call, EdgeOutcome::Begun)];
     let kind = CommandKind::RecordRequests { requests, omitted: 0 };
     if app.handle.level() >= kind.needs()
         && let Err(error) = app.handle.administer(Administration::own(kind)).await
     {
-        tracing::info!(%error, "a request did not come into the trail");
+        tracing::info!(%error, "cannot record the request in the audit log");
     }
 }
 
@@ -218,7 +223,7 @@ fn request_of(
     }
 }
 
-/// The name of a mutating request; none for reads, and where there is nothing to be asked.
+/// Returns the call name of a mutating request, or `None` for reads and unknown paths.
 fn call(incoming: &Incoming) -> Option<&str> {
     if matches!(incoming.head.method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return None;

@@ -1,20 +1,20 @@
-//! Requests that wait for the log, in bounded room that nobody can take from the others: who asks
-//! for many different things is only counted. Pure. Next: `../audit.rs`.
+//! The bounded queue of requests awaiting the audit log. A caller that sends many distinct requests
+//! has the excess only counted, so it cannot displace other callers.
 
 use crate::state::command::limits::EDGE_REQUESTS_MAX;
 use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, level};
 
-/// Different requests of one caller that are told in full.
+/// The maximum number of distinct requests recorded in full per caller.
 const OF_ONE_MAX: usize = 32;
-/// Those of all callers.
+/// The maximum number of requests recorded in full for all callers.
 const IN_FULL_MAX: usize = EDGE_REQUESTS_MAX / 2;
-/// The room beyond this is for callers who have proved who they are.
+/// Capacity beyond this is reserved for authenticated callers.
 const FOR_ANYBODY_MAX: usize = EDGE_REQUESTS_MAX * 3 / 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
     requests: Vec<EdgeRequest>,
-    /// Those for which there was no room at all.
+    /// The number of requests dropped because the queue was full.
     omitted: u64,
 }
 
@@ -27,7 +27,7 @@ impl Gathered {
         if own >= OF_ONE_MAX || self.requests.len() >= IN_FULL_MAX {
             (request.call, request.subject) = ("OTHERS".into(), None);
             if let EdgeOutcome::Refused { reason, .. } = &mut request.outcome {
-                *reason = "too many different ones to name each".into();
+                *reason = "too many distinct requests to list each".into();
             }
             if self.count(&request) {
                 return;
@@ -40,7 +40,7 @@ impl Gathered {
         }
     }
 
-    /// Adds what [`Self::take`] gave, here or on another master.
+    /// Adds the result of `take`, from this or another master.
     pub(super) fn add_all(&mut self, kind: CommandKind) {
         if let CommandKind::RecordRequests { requests, omitted } = kind {
             requests.into_iter().for_each(|request| self.add(request));
@@ -48,7 +48,7 @@ impl Gathered {
         }
     }
 
-    /// All of them as a command of this feature level, if there are any.
+    /// Drains the queue into a command for this feature level, unless it is empty.
     pub(super) fn take(&mut self, level: u32) -> Option<CommandKind> {
         let Self { mut requests, omitted } = std::mem::take(self);
         if level < level::PARTICULARS {
@@ -57,7 +57,7 @@ impl Gathered {
         (!requests.is_empty()).then_some(CommandKind::RecordRequests { requests, omitted })
     }
 
-    /// Counts a request with an equal one; says whether there is one.
+    /// Merges a request into an identical queued one. Returns whether there was one.
     fn count(&mut self, request: &EdgeRequest) -> bool {
         let equal = self.requests.iter_mut().find(|other| {
             is_same_caller(other, request)

@@ -1,5 +1,4 @@
-//! The shapes of `/slaves` and `/state`, key by key, and what a reader who may not see a role is
-//! shown.
+//! Tests the JSON keys of `/slaves` and `/state`, and filtering by role.
 
 pub(crate) mod work;
 
@@ -102,7 +101,7 @@ fn state() -> State {
     state
 }
 
-/// Every agent as this picture shows it.
+/// Renders every agent.
 fn slaves(picture: &Picture<'_>, detail: Detail) -> Vec<serde_json::Value> {
     let agents = picture.view.state.counted_agents();
     agents.map(|agent| serde_json::to_value(Slave::of(picture, agent, detail)).unwrap()).collect()

@@ -1,4 +1,5 @@
-//! Frameworks with tasks, executors and offers, key by key, in both APIs.
+//! Tests the rendering of frameworks with tasks, executors and offers, in the v1 and unversioned
+//! APIs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use crate::state::agents::presence::Presence;
 use crate::state::command::Subscription;
 use crate::state::command::accept::{Accept, LaunchedTask, Step};
 
-/// What the tests look at.
+/// The test fixture.
 struct Scene {
     view: View,
     offers: Offers,
@@ -150,8 +151,8 @@ fn launch(state: &mut State, index: u64, framework_id: &FrameworkId) {
     accept(state, index, framework_id, tasks);
 }
 
-/// 600 tasks, of which the second hundred are Eve's: as they begin, while their agent is
-/// unreachable, and when their framework is removed.
+/// Returns three views of 600 tasks, of which 100 to 199 run as `eve`: after launch, with the agent
+/// unreachable, and with the framework removed.
 pub(crate) fn many_tasks() -> [View; 3] {
     let mut state = state();
     let framework_id = subscribe(&mut state, 5);
