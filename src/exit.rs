@@ -1,18 +1,17 @@
-//! How a command can fail, and the exit code of each way (the contract's list). Every failure is
-//! one line on standard error; what a master tells beyond that stands indented below it.
-//! Next: `flags.rs`.
+//! Failures and their exit codes (docs/cli.md). A failure is one line on standard error, with any
+//! details from the master indented below it.
 
 use std::process::ExitCode;
 
 use crate::cli::output::escape;
 
-/// How a line begins that is a detail of a failure and stays a line of its own.
+/// Indentation that marks a detail line.
 pub(crate) const DETAIL: &str = "  ";
 
-/// Why a command ends without success.
+/// The reason that a command exits early.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// It was asked to say how it is used: no failure, the text goes to standard output.
+    /// Help or version text, printed to standard output: 0.
     Help(String),
     /// Refused, or impossible on this machine: 1.
     Refused(String),
@@ -38,18 +37,18 @@ impl Failure {
         }
     }
 
-    /// What is said of it.
+    /// Returns the message.
     pub(crate) fn text(&self) -> &str {
         self.parts().1
     }
 }
 
-/// Prints the failure, if any, and gives the exit code.
+/// Prints the failure, if any, and returns the exit code.
 pub(crate) fn code(result: Result<(), Failure>) -> ExitCode {
     let Err(failure) = result else { return ExitCode::SUCCESS };
     let (code, text) = failure.parts();
     if let Failure::Help(text) = &failure {
-        // A reader that went away (`| head`) has seen what it wanted.
+        // A closed pipe (`| head`) is not an error.
         let _ = crate::cli::print(text);
     } else {
         eprintln!("holdfast: {}", shown(text));
@@ -57,7 +56,7 @@ pub(crate) fn code(result: Result<(), Failure>) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// One line, and the details below it.
+/// Joins the message into one line, followed by the detail lines.
 fn shown(text: &str) -> String {
     let (details, message): (Vec<&str>, Vec<&str>) =
         text.lines().filter(|l| !l.trim().is_empty()).partition(|l| l.starts_with(DETAIL));

@@ -1,16 +1,15 @@
-//! How many files this process may hold open: each agent and each client is one. The system's
-//! first answer is small and may be raised up to a second one. Next: `telemetry.rs`.
+//! Raises the open file limit, since each agent and client connection needs a descriptor.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the soft limit to the hard one. Gives what holds from here on.
+/// Raises the soft limit to the hard limit and returns the limit in effect.
 pub(crate) fn raise_limit() -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let wanted = Rlimit { current: maximum, maximum };
     let held = match setrlimit(Resource::Nofile, wanted) {
         Ok(()) => maximum,
         Err(error) => {
-            tracing::debug!(%error, "the limit of open files stays as it is");
+            tracing::debug!(%error, "cannot raise the open file limit");
             current
         }
     };

@@ -1,7 +1,6 @@
-//! Flags of a process: argv, then `HOLDFAST_<NAME>`, then the TOML file of `--config`, in this
-//! order of precedence. Underscores in flag names count as dashes. A mistake anywhere is one line
-//! that says where. Also how such a command is defined, for `--help`, the manual and completion.
-//! Must not know what any flag means. Next: `dev.rs`.
+//! Parses the flags of a process from argv, then `HOLDFAST_<NAME>`, then the TOML file of
+//! `--config`, in that order of precedence. Underscores in flag names count as dashes. Errors are
+//! one line and name the source of the bad value.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,17 +12,17 @@ use crate::exit::Failure;
 
 const CONFIG_FLAG: &str = "config";
 
-/// Where the flags came from that did not stand on the command line.
+/// The sources of the flags that were not on the command line.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Origins(BTreeMap<String, String>);
 
 impl Origins {
-    /// A flag came from there.
+    /// Records the source of a flag.
     pub(crate) fn add(&mut self, name: &str, origin: String) {
         self.0.insert(name.to_owned(), origin);
     }
 
-    /// `message` with the origin of the flag it is about, if that was not the command line.
+    /// Appends the source of the flag that `message` mentions, if it has a recorded one.
     pub(crate) fn explain(&self, message: &str) -> String {
         for (name, origin) in &self.0 {
             let flag = format!("--{name}");
@@ -42,16 +41,16 @@ impl Origins {
 /// A command that takes its flags from all three sources.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Process {
-    /// Its words after `holdfast`.
+    /// The command words after `holdfast`.
     pub(crate) name: &'static str,
-    /// What it does.
+    /// The one-line description.
     pub(crate) about: &'static str,
-    /// What stands behind these words in the example of `--help`.
+    /// The arguments of the example in `--help`.
     pub(crate) example: &'static str,
 }
 
 impl Process {
-    /// Its definition without flags: what a group of commands needs.
+    /// Builds the definition without flags, for a group of commands.
     pub(crate) fn group(self) -> Command {
         let Self { name, about, example } = self;
         let word = name.rsplit(' ').next().unwrap_or(name);
@@ -64,13 +63,13 @@ impl Process {
             .after_help(example.trim_end().to_owned())
     }
 
-    /// Its definition with the flags of `F`.
+    /// Builds the definition with the flags of `F`.
     pub(crate) fn command<F: Args>(self) -> Command {
         let config = Arg::new(CONFIG_FLAG)
             .long(CONFIG_FLAG)
             .value_name("FILE")
             .help("TOML file with flags: `work-dir = \"/var/lib/holdfast\"`");
-        // What a type says of itself is for its readers, and would stand here otherwise.
+        // Otherwise the doc comment of `F` would replace the description.
         let command = F::augment_args(self.group().arg(config));
         command.about(self.about).long_about(None)
     }
@@ -110,7 +109,7 @@ struct Sources {
 }
 
 impl Sources {
-    /// The flags of the file named by `--config` or its environment variable, with that name.
+    /// Reads the file named by `--config` or its environment variable; returns its path and table.
     fn file(
         &self,
         lookup: &impl Fn(&str) -> Option<std::ffi::OsString>,
@@ -129,7 +128,7 @@ impl Sources {
         let text = fs::read_to_string(&path).map_err(|error| usage(&error.to_string()))?;
         let table = text.parse::<toml::Table>().map_err(|error| {
             let line = error.span().map_or(1, |span| text[..span.start].lines().count().max(1));
-            usage(&format!("line {line} is no TOML: {}", error.message()))
+            usage(&format!("line {line} is not valid TOML: {}", error.message()))
         })?;
         Ok(Some((path, table)))
     }
@@ -147,7 +146,7 @@ impl Sources {
         })
     }
 
-    /// Adds to argv what stands only in the environment or in the file.
+    /// Appends to argv the flags that are only in the environment or the file.
     fn merge(
         &mut self,
         command: &Command,
@@ -171,8 +170,8 @@ impl Sources {
                 let values = texts(&value).ok_or_else(|| {
                     let kind = value.type_str();
                     Failure::Usage(format!(
-                        "{}: {path}: key '{key}' is a {kind}; expected a text, a number, a \
-                         boolean or a list of texts",
+                        "{}: {path}: key '{key}' is a {kind}; expected a string, number, boolean \
+                         or list of strings",
                         self.process
                     ))
                 })?;
@@ -201,7 +200,7 @@ impl Sources {
     }
 }
 
-/// `--flag_name=value` as `--flag-name=value`; everything else as it is.
+/// Normalizes `--flag_name=value` to `--flag-name=value`.
 fn dashed(argument: &str) -> String {
     let Some(rest) = argument.strip_prefix("--") else { return argument.to_owned() };
     match rest.split_once('=') {
@@ -214,7 +213,7 @@ fn variable(name: &str) -> String {
     format!("HOLDFAST_{}", name.replace('-', "_").to_uppercase())
 }
 
-/// A TOML value as the texts that would stand on the command line.
+/// Converts a TOML value to command-line values.
 pub(crate) fn texts(value: &toml::Value) -> Option<Vec<String>> {
     match value {
         toml::Value::String(text) => Some(vec![text.clone()]),
@@ -228,7 +227,7 @@ pub(crate) fn texts(value: &toml::Value) -> Option<Vec<String>> {
     }
 }
 
-/// What clap says, as help or as one line with a hint where to look.
+/// Converts a clap error to help text or to a one-line usage error.
 pub(crate) fn failure(error: &clap::Error, name: &str) -> Failure {
     let text = error.render().to_string();
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
@@ -321,7 +320,7 @@ mod tests {
             (vec![], vec![("HOLDFAST_ID", "x")], None, "(from environment variable HOLDFAST_ID)"),
             (vec![], vec![], Some("id = \"x\""), "(from FILE, key 'id')"),
             (vec!["--id=1"], vec![], Some("idd = 1"), "FILE: unknown key 'idd'"),
-            (vec!["--id=1"], vec![], Some("a = 1\nb ="), "FILE: line 2 is no TOML"),
+            (vec!["--id=1"], vec![], Some("a = 1\nb ="), "FILE: line 2 is not valid TOML"),
             (vec!["--id=1"], vec![], Some("[tag]\na = 1"), "key 'tag' is a table"),
             (vec!["--id=1", "--config=/nowhere/f"], vec![], None, "/nowhere/f: No such file"),
         ] {

@@ -1,7 +1,7 @@
-//! The size of the pages that a process' memory lies in. With large ones a call costs a busy master
-//! a fifth less, and the system ends the connections of one that is killed, which others wait for,
-//! in a few milliseconds and not after fifty. But they are taken whole, which doubles a small
-//! process. So all begin with small ones. Next: `files.rs`.
+//! Controls transparent huge pages. They cut a busy master's CPU time per call by a fifth, and the
+//! kernel closes a killed master's connections in a few milliseconds instead of fifty, which speeds
+//! up failover. They also double the memory of a small process, so every process starts without
+//! them.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -10,36 +10,36 @@ use std::{env, fs};
 
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
-/// Memory of its own, in KiB, from which a master gains by large pages.
+/// Anonymous memory, in KiB, above which a master enables huge pages.
 const GROWN_KIB: u64 = 16 << 10;
 
-/// Time between two looks at that.
+/// Interval between memory checks.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The allocator's switch for large pages, and the setting with which it gives memory back in whole
-/// ones only. Otherwise it breaks them up: a master that has worked for minutes keeps a third.
+/// Makes mimalloc release memory only in whole huge pages. Otherwise it splits them, and after some
+/// minutes of load only a third remain.
 const WHOLE_PAGES: (&str, &str) = ("MIMALLOC_ALLOW_THP", "2");
 
-/// A size of pages.
+/// A page size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pages {
-    /// The system's ordinary ones.
+    /// Ordinary pages.
     Small,
-    /// Large ones, where the allocator asks for them and the system gives them.
+    /// Transparent huge pages, where the kernel grants them.
     Large,
 }
 
 impl Pages {
-    /// Holds for memory that is touched from now on, and for what this process starts.
+    /// Applies the setting to memory touched from now on and to child processes.
     pub(crate) fn take(self) {
-        // An old kernel knows no such wish; then a small process takes more memory.
+        // Old kernels lack this option; a small process then uses more memory.
         let _is_known = disable_transparent_huge_pages(self == Self::Small);
     }
 }
 
-/// Takes small pages from the first byte on. The allocator has touched two large ones before
-/// `main`, a sixth of an idle master, so the program begins once more in the same process.
-/// `later` are those that it may come to take.
+/// Disables huge pages and re-executes the program, because the allocator has already touched two
+/// huge pages before `main` (a sixth of an idle master). `later` is the page size that the process
+/// may switch to.
 pub(crate) fn begin_small(later: Pages) {
     let is_small = || transparent_huge_pages_are_disabled() == Ok(true);
     if is_small() {
@@ -50,12 +50,12 @@ pub(crate) fn begin_small(later: Pages) {
     if let (true, Ok(program), Some(name)) = (is_small(), env::current_exe(), argv.next()) {
         let is_ours = later == Pages::Large && env::var_os(WHOLE_PAGES.0).is_none();
         let setting = is_ours.then_some(WHOLE_PAGES);
-        // Where that fails it goes on as it is.
+        // If exec fails, continue in the current image.
         let _error = Command::new(program).arg0(name).args(argv).envs(setting).exec();
     }
 }
 
-/// Takes large pages once this process has grown, or where its size cannot be told.
+/// Enables huge pages once the process has grown, or if its size cannot be read.
 pub(crate) async fn follow_growth() {
     let mut looks = tokio::time::interval(LOOK_INTERVAL);
     while kibibytes("self", "RssAnon").is_ok_and(|own| own < GROWN_KIB) {
@@ -64,7 +64,7 @@ pub(crate) async fn follow_growth() {
     Pages::Large.take();
 }
 
-/// One figure of a process' memory, by its name in `/proc/<process>/status`.
+/// Reads a memory field, in KiB, from `/proc/<process>/status`.
 pub(crate) fn kibibytes(process: &str, name: &str) -> Result<u64, String> {
     let path = format!("/proc/{process}/status");
     let bytes = fs::read(&path).map_err(|error| format!("{path}: {error}"))?;
@@ -72,5 +72,5 @@ pub(crate) fn kibibytes(process: &str, name: &str) -> Result<u64, String> {
     let text = String::from_utf8_lossy(&bytes);
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let number = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
-    number.ok_or_else(|| format!("{path} names no {name}"))
+    number.ok_or_else(|| format!("{path} has no {name} field"))
 }

@@ -1,6 +1,10 @@
-//! The one shipped binary: argv → subcommand, errors → exit code. No logic. A process
-//! (`master`, `agent`, `dev`, `drill`, `bench`) takes its flags by [`flags`]; everything else is an
-//! operator command and goes to [`cli`]. Next: `flags.rs`, `dev.rs`, `cli/mod.rs`.
+//! The `holdfast` binary: dispatches to a subcommand and turns errors into exit codes.
+//!
+//! - `cli/`: operator commands
+//! - `dev/`, `drill/`, `bench/`: local cluster, fault drills and benchmarks
+//! - `flags.rs`: flags of processes, from argv, environment and config file
+//! - `exit.rs`, `progress.rs`, `telemetry.rs`: exit codes, progress line and logging
+//! - `fd_limit.rs`, `huge_pages.rs`, `signals.rs`: process setup
 
 use std::process::ExitCode;
 
@@ -23,15 +27,15 @@ mod progress;
 mod signals;
 mod telemetry;
 
-/// Most of what a master allocates lives for one call and is freed on another thread than the
-/// one that made it.
+/// Most of a master's allocations are short-lived and freed on another thread, which mimalloc
+/// handles well.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Threads of an agent: one for the network, one while the other is busy with the disk.
 const AGENT_THREADS: usize = 2;
 
-/// Open files with which a master serves a middling cluster; with fewer it says so.
+/// A master warns if its open file limit is below this, enough for a medium-sized cluster.
 const MASTER_FILES_MIN: u64 = 4_096;
 
 pub(crate) const MASTER: Process = Process {
@@ -42,16 +46,16 @@ pub(crate) const MASTER: Process = Process {
 
 pub(crate) const AGENT: Process = Process {
     name: "agent",
-    about: "Runs the agent of one machine; `holdfast agent list` and its like see to agents",
+    about: "Runs the agent of one machine; subcommands such as `holdfast agent list` manage agents",
     example: "--config /etc/holdfast/agent.toml",
 };
 
-/// What an agent starts beside each executor; not for users.
+/// The hidden subcommand with which an agent starts each executor's supervisor.
 const SUPERVISE: &str = "supervise";
 
 fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == SUPERVISE) {
-        // Tasks are not to inherit the agent's choice.
+        // Tasks must not inherit the agent's huge page setting.
         Pages::Large.take();
         return agent::supervise();
     }
@@ -71,7 +75,7 @@ fn run() -> Result<(), Failure> {
             runtime(Builder::new_current_thread().enable_all())?.block_on(dev::run(rest))
         }
         Some("bench") => {
-            // Each agent warns that it has lost its leader, and there are many.
+            // Suppress the warning that every emulated agent logs on a failover.
             telemetry::start("error")?;
             runtime(&mut Builder::new_multi_thread())?.block_on(bench::run(rest))
         }
@@ -96,7 +100,10 @@ fn master(argv: &[String]) -> Result<(), Failure> {
     }
     let open_files_max = fd_limit::raise_limit();
     if open_files_max < MASTER_FILES_MIN {
-        tracing::warn!(open_files_max, "few files may be open: each agent and client needs one");
+        tracing::warn!(
+            open_files_max,
+            "the open file limit is low; each agent and client needs a descriptor"
+        );
     }
     let verbosity = config.verbosity.clone();
     let runtime = runtime(&mut Builder::new_multi_thread())?;

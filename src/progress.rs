@@ -1,6 +1,5 @@
-//! What goes on while somebody waits: one line on standard error that is written anew, and is gone
-//! in the end. Only a terminal has it, and only when it takes long. Whatever else is told
-//! meanwhile goes through [`above`]. Next: `telemetry.rs`.
+//! A progress line on standard error, redrawn in place and cleared at the end. It appears only on a
+//! terminal and after 500 ms. Other output must go through [`above`].
 
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -13,24 +12,24 @@ use crossterm::terminal::{Clear, ClearType};
 
 use crate::cli::output::escape;
 
-/// How long something takes before it is told of.
+/// Delay before the line appears.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// What every terminal has.
+/// Fallback terminal width.
 const COLUMNS: u16 = 80;
-/// How often the line is written.
+/// Redraw interval.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether the line stands on the terminal. Whoever holds it may write there.
+/// Whether the line is on screen. The lock also serializes writes to the terminal.
 static IS_DRAWN: Mutex<bool> = Mutex::new(false);
 
-/// Tells what goes on for as long as it lives.
+/// Shows a progress line until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Progress {
     teller: Option<(Sender<String>, JoinHandle<()>)>,
 }
 
 impl Progress {
-    /// `text` is what goes on; how long it does is told behind it.
+    /// Starts showing `text`, followed by the elapsed time.
     pub(crate) fn begin(text: impl Into<String>) -> Self {
         let text = text.into();
         let teller = io::stderr().is_terminal().then(|| {
@@ -40,10 +39,10 @@ impl Progress {
         Self { teller }
     }
 
-    /// Something else goes on, or it got further.
+    /// Replaces the text.
     pub(crate) fn say(&self, text: impl FnOnce() -> String) {
         if let Some((say, _)) = &self.teller {
-            // It listens for as long as this lives.
+            // The receiver lives as long as `self`.
             let _ = say.send(text());
         }
     }
@@ -53,12 +52,12 @@ impl Drop for Progress {
     fn drop(&mut self) {
         let Some((say, thread)) = self.teller.take() else { return };
         drop(say);
-        // It does not panic, and there would be nothing to do about it.
+        // The thread does not panic.
         let _ = thread.join();
     }
 }
 
-/// Writes the line until nobody has anything to say any more.
+/// Redraws the line until the sender is dropped.
 fn tell(mut text: String, said: &Receiver<String>) {
     let begun = Instant::now();
     let mut next = begun + PATIENCE;
@@ -67,7 +66,7 @@ fn tell(mut text: String, said: &Receiver<String>) {
             Ok(newer) => text = newer,
             Err(RecvTimeoutError::Disconnected) => break,
             Err(RecvTimeoutError::Timeout) => {
-                // Some terminals do not say how wide they are.
+                // Some terminals report no width.
                 let columns = crossterm::terminal::size().map_or(0, |(columns, _)| columns);
                 let columns = if columns == 0 { COLUMNS } else { columns };
                 let line = line(&text, begun.elapsed(), columns.into());
@@ -80,7 +79,7 @@ fn tell(mut text: String, said: &Receiver<String>) {
     clear(&mut hold());
 }
 
-/// The line, never longer than the terminal is wide: a second line would stay there.
+/// Formats the line to fit the terminal, since a wrapped line could not be cleared.
 fn line(text: &str, elapsed: Duration, columns: usize) -> String {
     let time = format!(" ({} s)", elapsed.as_secs());
     let room = columns.saturating_sub(time.len() + 1);
@@ -102,19 +101,19 @@ fn hold() -> MutexGuard<'static, bool> {
 
 fn clear(is_drawn: &mut bool) {
     if std::mem::take(is_drawn) {
-        // Where nobody sees it, nobody misses it.
+        // A failed write to the terminal is harmless.
         let _ = write!(io::stderr(), "{}", cleared());
     }
 }
 
-/// Writes whole lines to the terminal, which stand above the one that is written anew.
+/// Clears the progress line and runs `write`, whose output then appears above it.
 pub(crate) fn above<T>(write: impl FnOnce() -> T) -> T {
     let mut is_drawn = hold();
     clear(&mut is_drawn);
     write()
 }
 
-/// Standard error for such lines.
+/// A standard error writer that goes through [`above`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Above;
 

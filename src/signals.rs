@@ -1,11 +1,11 @@
-//! The signals that end a command in the foreground. Once anybody has listened for them they end
-//! the process no longer, so whoever goes on after that has to listen too.
+//! The signals that stop a foreground command. Once a handler is installed they no longer terminate
+//! the process, so the caller must keep listening.
 
 use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Ctrl-C, SIGTERM and SIGHUP from now on.
+/// Listens for SIGINT, SIGTERM and SIGHUP.
 pub(crate) struct Interrupts([Signal; 3]);
 
 impl Interrupts {

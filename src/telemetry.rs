@@ -1,5 +1,5 @@
-//! Logs and panics of this process. Lines go to standard error; `HOLDFAST_LOG` filters them, and
-//! `HOLDFAST_LOG_FORMAT` says how they look.
+//! Logging and panic handling. Logs go to standard error, filtered by `HOLDFAST_LOG` and formatted
+//! according to `HOLDFAST_LOG_FORMAT`.
 
 use std::io::{self, IsTerminal as _, Write};
 
@@ -13,8 +13,8 @@ use crate::cli::output::escape;
 use crate::exit::Failure;
 use crate::progress::Above;
 
-/// Filter of masters and agents: ours at INFO, and of the consensus library what this project's
-/// own lines do not say.
+/// Returns the default filter of masters and agents: INFO, without the Raft library's messages that
+/// duplicate ours.
 pub(crate) fn server_default() -> String {
     format!("info,{}", master::CONSENSUS_LOG_FILTER)
 }
@@ -22,21 +22,21 @@ pub(crate) fn server_default() -> String {
 const FILTER_VARIABLE: &str = "HOLDFAST_LOG";
 const FORMAT_VARIABLE: &str = "HOLDFAST_LOG_FORMAT";
 
-/// The parts of this program that say more when they are asked to. Libraries do not: lines of
-/// theirs may hold what clients send, with their secrets.
+/// The crates whose verbosity can be raised at run time. Libraries are excluded because they may
+/// log client secrets.
 const PARTS: [&str; 6] = ["holdfast", "master", "agent", "raft", "edge", "tls"];
 
-/// What is logged, while the process runs.
+/// A log filter that can be changed at run time.
 pub(crate) struct Filter {
     handle: reload::Handle<EnvFilter, Registry>,
-    /// What holds as long as nobody asks for more.
+    /// The directives at startup.
     directives: String,
-    /// How much that is, in Mesos' count.
+    /// The Mesos verbosity level at startup.
     level: u32,
 }
 
 impl Filter {
-    /// Lets the parts say as much as this level has, but never less than at the start.
+    /// Sets our crates' verbosity to `level`, but never below the startup level.
     pub(crate) fn raise(&self, level: u32) {
         let mut directives = self.directives.clone();
         if level > self.level {
@@ -44,7 +44,7 @@ impl Filter {
             directives.extend(PARTS.map(|part| format!(",{part}={word}")));
         }
         if let Err(error) = self.handle.reload(EnvFilter::new(directives)) {
-            tracing::warn!(%error, "the level of logging cannot be set");
+            tracing::warn!(%error, "cannot change the log level");
         }
     }
 }
@@ -55,7 +55,8 @@ pub(crate) fn start(default: &str) -> Result<Filter, Failure> {
     let directives = if directives.is_empty() { default } else { &directives };
     let filter = EnvFilter::try_new(directives).map_err(|error| {
         Failure::Usage(format!(
-            "environment variable {FILTER_VARIABLE}: '{directives}' is no log filter: {error}"
+            "environment variable {FILTER_VARIABLE}: '{directives}' is not a valid log filter: \
+             {error}"
         ))
     })?;
     let (filter, handle) = reload::Layer::new(filter);
@@ -93,7 +94,7 @@ impl<'w> FormatFields<'w> for EscapedFields {
     }
 }
 
-/// Takes one event in JSON at a time, and escapes the control characters that JSON leaves raw.
+/// Writes one JSON event at a time, escaping the control characters that JSON leaves raw.
 struct EscapedJson;
 
 impl Write for EscapedJson {
@@ -107,7 +108,7 @@ impl Write for EscapedJson {
     }
 }
 
-/// A panic anywhere ends the process: state half changed must not be served.
+/// Makes any panic abort the process, so that half-updated state is never served.
 pub(crate) fn abort_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

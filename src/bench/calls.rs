@@ -1,5 +1,5 @@
-//! The calls of a load, made before it begins: RESERVE and UNRESERVE of little memory in turn, so
-//! that nothing adds up. Must not know how they are sent. Next: `drive.rs`.
+//! Builds a benchmark's requests in advance. They alternate RESERVE and UNRESERVE of a little
+//! memory, so the state does not grow.
 
 use serde_json::{Value, json};
 
@@ -7,32 +7,32 @@ use super::target::Ground;
 
 /// Role of everything that a bench reserves.
 pub(super) const ROLE: &str = "bench";
-/// What one operation reserves, in MB.
+/// Memory reserved by one operation, in MB.
 const AMOUNT: f64 = 0.01;
-/// Operations in one call that is not measured.
+/// Operations per transaction during setup and teardown.
 const OPERATIONS: usize = 500;
 
-/// A reservation that comes and goes.
+/// A reservation that is repeatedly made and released.
 #[derive(Debug, Clone)]
 pub(super) struct Reservation {
-    /// On which agent.
+    /// The agent to reserve on.
     pub(super) agent_id: String,
-    /// Sets it apart from others of the same agent.
+    /// Distinguishes it from other reservations on the same agent.
     pub(super) label: Option<String>,
-    /// Who makes it.
+    /// The reserving principal.
     pub(super) principal: Option<String>,
 }
 
-/// What is done with it.
+/// The operation on a reservation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb {
-    /// It is made.
+    /// RESERVE.
     Reserve,
-    /// It is given back.
+    /// UNRESERVE.
     Unreserve,
 }
 
-/// A cycle of both leaves everything as it was.
+/// One cycle, which leaves the state unchanged.
 pub(super) const CYCLE: [Verb; 2] = [Verb::Reserve, Verb::Unreserve];
 
 impl Verb {
@@ -47,7 +47,7 @@ impl Verb {
 }
 
 impl Reservation {
-    /// The resources of it.
+    /// Builds the reserved resources.
     fn resources(&self) -> Value {
         let mut stack = json!({"type": "DYNAMIC", "role": ROLE});
         if let Some(principal) = &self.principal {
@@ -60,14 +60,14 @@ impl Reservation {
             "reservations": [stack]}])
     }
 
-    /// The call of the v1 operator API.
+    /// Builds the v1 operator API call.
     pub(super) fn call(&self, verb: Verb) -> Value {
         let [_, _, kind, member] = verb.names();
         json!({"type": kind, member: {"agent_id": {"value": self.agent_id},
             "resources": self.resources()}})
     }
 
-    /// The path and the body that do it so many times: more than once in a transaction.
+    /// Returns the path and body for `batch` operations; more than one makes a transaction.
     pub(super) fn request(&self, verb: Verb, batch: u16) -> (&'static str, Value) {
         match batch {
             1 => ("/api/v1", self.call(verb)),
@@ -78,7 +78,7 @@ impl Reservation {
         }
     }
 
-    /// The call as a member of a transaction.
+    /// Builds the operation as a member of a transaction.
     pub(super) fn member(&self, verb: Verb) -> Value {
         let [kind, member, ..] = verb.names();
         json!({"agent_id": {"value": self.agent_id}, "type": kind,
@@ -86,7 +86,7 @@ impl Reservation {
     }
 }
 
-/// Makes or gives back many reservations, unmeasured.
+/// Makes or releases many reservations, unmeasured.
 pub(super) async fn all(ground: &Ground, verb: Verb, many: &[Reservation]) -> Result<(), String> {
     for some in many.chunks(OPERATIONS) {
         let operations: Vec<Value> = some.iter().map(|each| each.member(verb)).collect();
@@ -95,7 +95,7 @@ pub(super) async fn all(ground: &Ground, verb: Verb, many: &[Reservation]) -> Re
     Ok(())
 }
 
-/// `count` reservations, each under a label of its own, on the agents in turn.
+/// Builds `count` reservations with distinct labels, round-robin over the agents.
 pub(super) fn distinct(agents: &[String], count: usize, ground: &Ground) -> Vec<Reservation> {
     let each = |number: usize| Reservation {
         agent_id: agents[number % agents.len()].clone(),

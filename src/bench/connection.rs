@@ -1,20 +1,19 @@
-//! One HTTP/1.1 connection that costs next to nothing: requests are bytes that were made
-//! beforehand, and an answer is looked at where it lies. A library's client takes more processor
-//! time than the masters that it measures. Must not know what is asked. Next: `target.rs`.
+//! A minimal HTTP/1.1 connection: requests are prebuilt bytes and responses are parsed in place. A
+//! library client uses more CPU time than the masters that it would measure.
 
 use std::io;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// Largest head of an answer.
+/// Maximum size of a response head.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// Largest body of one.
+/// Maximum size of a response body.
 const BODY_BYTES_MAX: usize = 256 << 20;
-/// Room for the answers that are usual.
+/// Initial buffer size, enough for a typical response.
 const BUFFER_BYTES: usize = 4 << 10;
 
-/// How every request ends its head beside what the call needs.
+/// Builds requests with the caller's credentials.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Identity {
     /// The value of `Authorization`, if the masters ask for one.
@@ -22,14 +21,14 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// A GET as it goes over the wire.
+    /// Serializes a GET request.
     pub(super) fn get(&self, address: &str, path: &str) -> Vec<u8> {
         let mut text = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n");
         self.end_head(&mut text);
         text.into_bytes()
     }
 
-    /// A POST of JSON as it goes over the wire, under an idempotency key if there is one.
+    /// Serializes a JSON POST request, with an optional idempotency key.
     pub(super) fn post(&self, address: &str, path: &str, key: Option<&str>, body: &str) -> Vec<u8> {
         let mut text = format!(
             "POST {path} HTTP/1.1\r\nHost: {address}\r\nContent-Type: application/json\r\n\
@@ -58,11 +57,11 @@ pub(super) struct Connection {
     buffer: Vec<u8>,
 }
 
-/// An answer where it lies.
+/// A response, borrowed from the connection's buffer.
 pub(super) struct Answer<'a> {
     /// The status.
     pub(super) status: u16,
-    /// Whether the connection ends with it.
+    /// Whether the server closes the connection after it.
     pub(super) is_last: bool,
     head: &'a [u8],
     /// The body.
@@ -79,7 +78,7 @@ impl Answer<'_> {
         (!authority.is_empty()).then(|| authority.to_owned())
     }
 
-    /// Status and text, for people.
+    /// Formats the status and the start of the body for error messages.
     pub(super) fn text(&self) -> String {
         let text = String::from_utf8_lossy(&self.body[..self.body.len().min(200)]);
         format!("{} {}", self.status, text.lines().next().unwrap_or_default())
@@ -87,20 +86,20 @@ impl Answer<'_> {
 }
 
 impl Connection {
-    /// Opens one.
+    /// Connects to `address`.
     ///
     /// # Errors
-    /// When nobody listens there.
+    /// Fails if the connection cannot be established.
     pub(super) async fn open(address: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, buffer: Vec::with_capacity(BUFFER_BYTES) })
     }
 
-    /// Sends a request and gives its answer.
+    /// Sends a request and reads its response.
     ///
     /// # Errors
-    /// When the connection breaks, or what comes is no HTTP/1.1 with a length.
+    /// Fails if the connection breaks, or the response is not HTTP/1.1 with a known length.
     pub(super) async fn exchange(&mut self, request: &[u8]) -> io::Result<Answer<'_>> {
         self.stream.write_all(request).await?;
         self.buffer.clear();
@@ -109,7 +108,7 @@ impl Connection {
                 break end;
             }
             if self.buffer.len() > HEAD_BYTES_MAX {
-                return Err(invalid("the head of an answer has no end"));
+                return Err(invalid("the response head exceeds 16 KiB"));
             }
             self.more().await?;
         };
@@ -118,7 +117,7 @@ impl Connection {
             self.more().await?;
         }
         if self.buffer.len() > head + body {
-            return Err(invalid("more came than was asked for"));
+            return Err(invalid("unexpected data after the response"));
         }
         let (head, body) = self.buffer.split_at(head);
         let is_last =
@@ -138,24 +137,24 @@ fn invalid(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
-/// Where the body begins.
+/// Returns the offset of the body, if the head is complete.
 fn end_of_head(bytes: &[u8]) -> Option<usize> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
     Some(end + 4)
 }
 
-/// Status, and length of the body.
+/// Parses the status and the body length.
 fn measure(head: &[u8]) -> io::Result<(u16, usize)> {
     let line = head.strip_prefix(b"HTTP/1.1 ").and_then(|rest| rest.get(..3));
     let status = line.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-    let status = status.ok_or_else(|| invalid("the answer is no HTTP/1.1"))?;
+    let status = status.ok_or_else(|| invalid("the response is not HTTP/1.1"))?;
     let length = match header(head, "content-length") {
         Some(value) => std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()),
         None => (header(head, "transfer-encoding").is_none()).then_some(0),
     };
     match length {
         Some(length) if length <= BODY_BYTES_MAX => Ok((status, length)),
-        Some(_) | None => Err(invalid("the answer has no length that is known")),
+        Some(_) | None => Err(invalid("the response length is unknown or too large")),
     }
 }
 
@@ -181,7 +180,7 @@ mod tests {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = vec![0; 1024];
             let read = stream.read(&mut request).await.unwrap();
-            // An answer may come in any pieces.
+            // The response may arrive in arbitrary pieces.
             for piece in text.as_bytes().chunks(7) {
                 stream.write_all(piece).await.unwrap();
                 stream.flush().await.unwrap();

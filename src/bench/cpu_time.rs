@@ -1,17 +1,16 @@
-//! Processor time of processes on this machine, as the kernel counts it. Must not know whose they
-//! are. Next: `figures.rs`.
+//! Reads the CPU time of local processes from `/proc`.
 
 use std::fs;
 use std::time::Duration;
 
-/// What the kernel counts in, whatever its own clock does (`USER_HZ` of Linux).
+/// The unit of CPU times in `/proc` (Linux's `USER_HZ`).
 const TICK: Duration = Duration::from_millis(10);
 
-/// Time that a process has spent so far, in user mode and in the kernel; none of one that is gone.
+/// Returns a process's user and system time, or `None` if it has exited.
 pub(super) fn spent(pid: u32) -> Option<Duration> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     let stat = String::from_utf8_lossy(&stat);
-    // The name stands in parentheses and may hold anything, so fields count from the last one.
+    // The parenthesized name may contain anything, so count fields from the last `)`.
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11);
     let user: u32 = fields.next()?.parse().ok()?;
@@ -19,7 +18,7 @@ pub(super) fn spent(pid: u32) -> Option<Duration> {
     Some(TICK * (user + kernel))
 }
 
-/// What several processes have spent together; none when one of them is gone.
+/// Returns the total CPU time of several processes, or `None` if one has exited.
 pub(super) fn spent_by(pids: &[u32]) -> Option<Duration> {
     pids.iter().map(|pid| spent(*pid)).sum()
 }

@@ -1,6 +1,5 @@
-//! Clients in closed loops, each with a connection of its own, all on one thread: as soon as a
-//! call is answered the next one goes out. Every answer's status is checked. Must not know what
-//! the calls mean. Next: `reserve.rs`, `read.rs`.
+//! Runs closed-loop HTTP clients on one thread, each with its own connection. A client sends its
+//! next request as soon as it has checked the previous response's status.
 
 use std::time::{Duration, Instant};
 
@@ -11,23 +10,23 @@ use super::connection::Connection;
 use super::cpu_time;
 use super::results::{Figures, Seen};
 
-/// Rest after a call that failed: a cluster in trouble is not made worse.
+/// Delay after a failed call, to avoid hammering an unhealthy cluster.
 pub(super) const REST: Duration = Duration::from_millis(5);
-/// A call without an answer for so long has failed.
+/// Timeout of a call.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// What one client does, again and again.
+/// The workload of one client.
 pub(super) struct Client {
-    /// Whom it asks.
+    /// The master to call.
     pub(super) address: String,
-    /// Its requests, in turn. A cycle that was begun is ended after the time is over.
+    /// The requests, sent in a loop. An unfinished cycle is completed after the measurement.
     pub(super) cycle: Vec<Vec<u8>>,
-    /// The status that each shall be answered with.
+    /// The expected response status.
     pub(super) expected: u16,
 }
 
-/// Has all clients call for `time`, in a thread that does nothing else, and says what they saw
-/// and what it cost. `batch` operations are in each call; `pids` are the servers'.
+/// Runs the clients for `time` on a dedicated thread and returns latencies and CPU costs. Each call
+/// holds `batch` operations; `pids` are the masters' process ids.
 pub(super) async fn drive(
     clients: Vec<Client>,
     time: Duration,
@@ -71,7 +70,7 @@ async fn run(
     Ok(spent.figures(count, batch, seen))
 }
 
-/// Measures time and processor time from its start to its end.
+/// Measures wall-clock and CPU time.
 pub(super) struct Meter<'a> {
     pids: &'a [u32],
     begin: Instant,
@@ -79,7 +78,7 @@ pub(super) struct Meter<'a> {
     own: Option<Duration>,
 }
 
-/// What went by.
+/// Elapsed wall-clock and CPU time.
 pub(super) struct Spent {
     elapsed: Duration,
     servers: Option<Duration>,
@@ -93,7 +92,7 @@ impl<'a> Meter<'a> {
         Self { pids, begin: Instant::now(), servers, own }
     }
 
-    /// Ends it.
+    /// Stops measuring.
     pub(super) fn end(self) -> Spent {
         let elapsed = self.begin.elapsed();
         let since = |before: Option<Duration>, after: Option<Duration>| after?.checked_sub(before?);
@@ -104,7 +103,7 @@ impl<'a> Meter<'a> {
 }
 
 impl Spent {
-    /// With what so many clients have seen meanwhile.
+    /// Combines the times with the clients' samples.
     pub(super) fn figures(self, clients: usize, batch: usize, mut seen: Seen) -> Figures {
         let Self { elapsed, servers, own } = self;
         seen.times.sort_unstable();
@@ -114,7 +113,7 @@ impl Spent {
 
 struct Loop {
     client: Client,
-    /// None after it broke.
+    /// `None` after a connection error.
     connection: Option<Connection>,
     place: usize,
     seen: Seen,
@@ -138,7 +137,7 @@ impl Loop {
         self
     }
 
-    /// Ends the cycle that was begun.
+    /// Completes the current cycle, so that nothing stays reserved.
     async fn end(mut self) -> Seen {
         while self.place != 0 {
             if let Err(error) = self.call().await {

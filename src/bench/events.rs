@@ -1,5 +1,4 @@
-//! `holdfast bench events`: how late many subscribers hear of what happens, and whether they hear
-//! all of it. Next: `failover.rs`.
+//! `holdfast bench events`: measures event delivery latency and loss with many subscribers.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,27 +20,27 @@ use crate::cli::Listing;
 use crate::exit::Failure;
 use crate::flags::Process;
 
-/// Events of one operation: it is accepted, changes what an agent holds, and has ended.
+/// Events per operation: accepted, resources changed, and finished.
 const EVENTS_EACH: u32 = 3;
-/// How long the last events may take to arrive.
+/// How long to wait for the last events.
 const LAST_MAX: Duration = Duration::from_secs(30);
-/// One of so many subscribers looks at the time of each event; the others count.
+/// One in this many subscribers samples latencies; the others only count events.
 const LOOKS: usize = 16;
-/// Calls a second on one connection: so few that a slow answer does not slow the load down.
+/// Calls per second on each connection; low enough that slow responses do not reduce the rate.
 const CALLS_EACH: u32 = 10;
-/// What a subscriber reads at a time.
+/// Read buffer size of a subscriber.
 const READ_BYTES: usize = 96 << 10;
-/// What stands before the time of an event.
+/// The JSON that precedes an event's timestamp.
 const TIME: &[u8] = b"\"time\":{\"nanoseconds\":";
 
 const BENCH: Process = Process {
     name: "bench events",
-    about: "Reserves and unreserves at a steady rate, and measures how late subscribers hear of \
-            it; leaves everything as it was",
+    about: "Reserves and unreserves at a steady rate, and measures event delivery latency; leaves \
+         the state unchanged",
     example: "--subscribers 100",
 };
 
-/// Its definition.
+/// Builds the command's definition.
 pub(super) fn command() -> clap::Command {
     BENCH.command::<Flags>()
 }
@@ -51,17 +50,17 @@ pub(super) fn command() -> clap::Command {
 struct Flags {
     #[command(flatten)]
     target: Target,
-    /// Subscribers, each on a connection of its own
+    /// Number of subscribers, each on its own connection
     #[arg(long, value_name = "N", default_value = "1000")]
     subscribers: usize,
-    /// Events a second
+    /// Events per second
     #[arg(long, value_name = "N", default_value = "1000")]
     rate: u32,
-    /// Operations in one call, each with three events: with more than one, each call is a
-    /// transaction, and less of a small machine goes into making the events
+    /// Operations per call, three events each; more than one makes each call a transaction, which
+    /// generates events with less CPU
     #[arg(long, value_name = "N", default_value = "1")]
     batch: u16,
-    /// How long they come
+    /// Duration in seconds
     #[arg(long, value_name = "S", default_value = "10")]
     seconds: u32,
 }
@@ -77,8 +76,8 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (flags, _) = BENCH.parse::<Flags>(argv)?;
     let is_nothing = flags.subscribers == 0 || flags.batch == 0 || flags.seconds == 0;
     if is_nothing || flags.rate < flags.events_of_a_call() {
-        let text = "bench events: --subscribers, --batch and --seconds are at least 1, and --rate \
-                    three times --batch";
+        let text = "bench events: --subscribers, --batch and --seconds must be at least 1, and \
+             --rate at least three times --batch";
         return Err(Failure::Usage(text.to_owned()));
     }
     let refused = |error: String| Failure::Refused(format!("bench events: {error}"));
@@ -86,23 +85,23 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     heard.listing(flags.subscribers).print(flags.target.output)
 }
 
-/// What one subscriber has heard.
+/// One subscriber's counters.
 #[derive(Default)]
 struct Ear {
     events: AtomicU64,
-    /// How late each event was, of those who look.
+    /// Event latencies; empty unless this subscriber samples them.
     delays: Mutex<Vec<Duration>>,
 }
 
-/// What came of it.
+/// The result of the benchmark.
 struct Heard {
     events: u64,
-    /// Events a second that the load has really made.
+    /// The achieved events per second.
     rate: f64,
     lost: u64,
     /// Sorted.
     delays: Vec<Duration>,
-    /// Processor time of the masters for each event of each subscriber, in microseconds.
+    /// Masters' CPU time per delivered event, in microseconds.
     cost: Option<f64>,
 }
 
@@ -144,7 +143,7 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
     let ground = flags.target.ground()?;
     let (agents, leader) = ground.agents(1).await?;
     let mut ears = Vec::new();
-    // They end with the set.
+    // Dropping the set stops the subscribers.
     let mut listening = JoinSet::new();
     for number in 0..flags.subscribers {
         let stream = subscribe(&ground, &leader).await.map_err(|error| error.to_string())?;
@@ -154,12 +153,12 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
     }
     let (before, begin) = (cpu_time::spent_by(&ground.pids), Instant::now());
     let events = load(flags, &ground, &leader, &agents[0]).await?;
-    // The last call has its share of the time too, however soon it is answered.
+    // Count the last call's full interval, even if it returned early.
     let planned = f64::from(events) / f64::from(flags.rate);
     let rate = f64::from(events) / begin.elapsed().as_secs_f64().max(planned);
     let expected = u64::from(events);
     if listening.try_join_next().is_some() {
-        let why = "the term is over, it fell too far behind, or so many may not listen";
+        let why = "the leader changed, it lagged too far, or the subscriber limit was hit";
         return Err(format!("a stream has ended: {why}"));
     }
     let missing = |ear: &Arc<Ear>| expected.saturating_sub(ear.events.load(Ordering::Relaxed));
@@ -184,13 +183,13 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
     })
 }
 
-/// Opens a stream that begins now.
+/// Subscribes to new events.
 async fn subscribe(ground: &Ground, leader: &str) -> std::io::Result<TcpStream> {
     let path = "/api/v1?holdfast_events=true&after=now";
     let request = ground.identity.post(leader, path, None, r#"{"type":"SUBSCRIBE"}"#);
     let mut stream = TcpStream::connect(leader).await?;
     stream.write_all(&request).await?;
-    // The head of the answer says that the stream has begun.
+    // The stream is live once the response head has arrived.
     let mut head = Vec::new();
     while !head.windows(4).any(|window| window == b"\r\n\r\n") {
         head.push(stream.read_u8().await?);
@@ -201,12 +200,13 @@ async fn subscribe(ground: &Ground, leader: &str) -> std::io::Result<TcpStream> 
     }
 }
 
-/// Counts events until the stream ends. Each record is a chunk: of most it is enough to know where
-/// the next one begins.
+/// Counts events until the stream ends. Each record is one HTTP chunk, so counting needs no JSON
+/// parsing.
 async fn listen(mut stream: TcpStream, ear: Arc<Ear>, looks: bool) {
     let mut begun = Vec::new();
     while stream.readable().await.is_ok() {
-        // Room that all share in turn stays in the processor's cache; a thousand would not.
+        // A fresh buffer reuses memory that is in the CPU cache; a thousand kept ones would not
+        // fit.
         let mut bytes = Vec::with_capacity(begun.len() + READ_BYTES);
         bytes.append(&mut begun);
         let Ok(1..) = stream.read_buf(&mut bytes).await else { return };
@@ -216,7 +216,7 @@ async fn listen(mut stream: TcpStream, ear: Arc<Ear>, looks: bool) {
             if record.is_empty() {
                 return;
             }
-            // Heartbeats and the first record tell nothing that happened, and end with a text.
+            // Heartbeats and SUBSCRIBED end with a string, not `}}`, and are not counted.
             events += u64::from(record.ends_with(b"}}"));
             if looks {
                 delays.extend(time_of(record).map(|time| now.saturating_sub(time)));
@@ -229,7 +229,7 @@ async fn listen(mut stream: TcpStream, ear: Arc<Ear>, looks: bool) {
     }
 }
 
-/// The first chunk, if all of it is there, and what follows it.
+/// Splits off the first chunk, if it is complete.
 fn next_chunk(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (mut length, mut rest) = (0_usize, bytes);
     while let Some(digit) = char::from(*rest.first()?).to_digit(16) {
@@ -240,14 +240,14 @@ fn next_chunk(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((chunk, rest.strip_prefix(b"\r\n")?))
 }
 
-/// When an event happened: the last thing that is said of it.
+/// Parses an event's timestamp, which is its last field.
 fn time_of(record: &[u8]) -> Option<Duration> {
     let (before, last) = record.split_at(record.iter().rposition(|byte| *byte == b':')? + 1);
     let digits = last.split(|byte| *byte == b'}').next().filter(|_| before.ends_with(TIME))?;
     std::str::from_utf8(digits).ok()?.parse().ok().map(Duration::from_nanos)
 }
 
-/// Calls at a steady rate. Gives how many events they have made.
+/// Sends calls at a steady rate and returns the number of events that they cause.
 async fn load(flags: &Flags, ground: &Ground, leader: &str, agent_id: &str) -> Result<u32, String> {
     let (label, principal) = (None, ground.principal.clone());
     let reservation = Reservation { agent_id: agent_id.to_owned(), label, principal };
@@ -264,7 +264,7 @@ async fn load(flags: &Flags, ground: &Ground, leader: &str, agent_id: &str) -> R
     for number in 0..connections {
         let mut connection = Connection::open(leader).await.map_err(|error| error.to_string())?;
         let mut pace = tokio::time::interval_at(begin + gap * number, gap * connections);
-        // What is late is made up for: the rate holds on the whole.
+        // Catch up on missed ticks, to keep the average rate.
         pace.set_missed_tick_behavior(MissedTickBehavior::Burst);
         let calls = calls.clone();
         calling.spawn(async move {

@@ -1,6 +1,11 @@
-//! `holdfast bench NAME`: measures a cluster and prints numbers. Judges none. Reading order:
-//! `bench/wire.rs`, `processor.rs`, `figures.rs`, `target.rs`, `calls.rs`, `drive.rs`,
-//! `stream.rs`, `reserve.rs`, `read.rs`, `events.rs`, `failover.rs`; apart from them `agents.rs`.
+//! `holdfast bench NAME`: measures a cluster and prints the results, without thresholds.
+//!
+//! - `reserve.rs`, `read.rs`, `events.rs`, `failover/`, `agents/`: the benchmarks
+//! - `target.rs`: the cluster under test, and unmeasured setup calls
+//! - `calls.rs`: request bodies
+//! - `connection.rs`: a minimal HTTP/1.1 client, without TLS
+//! - `driver.rs`, `stream.rs`: closed-loop clients over HTTP and gRPC
+//! - `cpu_time.rs`, `results.rs`: CPU accounting and result tables
 
 use clap::Command;
 
@@ -24,28 +29,28 @@ use results::Figures;
 
 const BENCH: Process = Process {
     name: "bench",
-    about: "Measures a cluster and prints numbers",
+    about: "Benchmarks a cluster and prints the results",
     example: "reserve --clients 64",
 };
 
 const USAGE: &str = "\
-Measures a cluster and prints numbers
+Benchmarks a cluster and prints the results
 
 Usage: holdfast bench <BENCH> [FLAGS]
 
-Benches:
-  reserve   Durable calls a second, and how long each takes
+Benchmarks:
+  reserve   Throughput and latency of durable calls
   read      Linearizable or stale reads of one agent's reservations
-  events    How late many subscribers hear of what happens
-  failover  What clients see when the leader dies, falls silent, stops or hands over
-  agents    Many emulated agents with reservations and tasks, and a change of leader under them
+  events    Event delivery latency with many subscribers
+  failover  Client downtime when the leader is killed, frozen, stopped or transferred
+  agents    Many emulated agents with reservations and tasks, through a failover
 
 Example: holdfast bench reserve --clients 64
 ";
 
 const NAMES: &str = "reserve, read, events, failover, agents";
 
-/// `holdfast bench` with all that belongs to it.
+/// Builds the definition of `holdfast bench` and its subcommands.
 pub(crate) fn command() -> Command {
     BENCH.group().subcommand_required(true).subcommands([
         reserve::command(),
@@ -56,7 +61,7 @@ pub(crate) fn command() -> Command {
     ])
 }
 
-/// Runs the bench that `argv` names.
+/// Runs the benchmark that `argv` names.
 pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     match argv.first().map(String::as_str) {
         Some("reserve") => reserve::run(&argv[1..]).await,
@@ -68,11 +73,11 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         Some(other) => {
             Err(Failure::Usage(format!("bench: there is no bench '{other}'; expected {NAMES}")))
         }
-        None => Err(Failure::Usage(format!("bench: name one: {NAMES}"))),
+        None => Err(Failure::Usage(format!("bench: expected one of: {NAMES}"))),
     }
 }
 
-/// A run with a call that was not answered as it should is a failure, whatever its numbers.
+/// Fails the benchmark if any call failed.
 fn end(name: &str, runs: &[Figures]) -> Result<(), Failure> {
     let errors: u64 = runs.iter().map(|run| run.seen.errors).sum();
     match runs.iter().find_map(|run| run.seen.first_error.as_ref()) {

@@ -1,5 +1,4 @@
-//! `holdfast bench read`: the reservations of one agent, as the leader proves to a quorum that it
-//! may still tell them, or as any master has them. Next: `failover.rs`.
+//! `holdfast bench read`: measures linearizable or stale reads of one agent's reservations.
 
 use std::time::Duration;
 
@@ -13,12 +12,11 @@ use crate::flags::Process;
 
 const BENCH: Process = Process {
     name: "bench read",
-    about: "Reads the reservations of one agent and measures the calls; leaves everything as it \
-            was",
+    about: "Reads the reservations of one agent and measures the calls; leaves the state unchanged",
     example: "--clients 1,64 --seconds 10",
 };
 
-/// Its definition.
+/// Builds the command's definition.
 pub(super) fn command() -> clap::Command {
     BENCH.command::<Flags>()
 }
@@ -28,17 +26,17 @@ pub(super) fn command() -> clap::Command {
 struct Flags {
     #[command(flatten)]
     target: Target,
-    /// Clients that read at a time, each on a connection of its own; several numbers are measured
-    /// one after the other
+    /// Number of concurrent clients, each on its own connection; each listed number is a separate
+    /// run
     #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "64")]
     clients: Vec<u16>,
-    /// How long each is measured
+    /// Duration of each run in seconds
     #[arg(long, value_name = "S", default_value = "5")]
     seconds: u32,
-    /// Reservations that the agent has meanwhile, beside those that are there
+    /// Extra reservations to make on the agent for the run
     #[arg(long, value_name = "N", default_value = "1")]
     reservations: u16,
-    /// Reads what a master has, at all masters in turn, instead of what the leader proves
+    /// Use stale reads, spread over all masters, instead of linearizable reads on the leader
     #[arg(long)]
     stale: bool,
 }
@@ -47,7 +45,7 @@ struct Flags {
 pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (flags, _) = BENCH.parse::<Flags>(argv)?;
     if flags.clients.contains(&0) {
-        return Err(Failure::Usage("bench read: --clients is at least 1".to_owned()));
+        return Err(Failure::Usage("bench read: --clients must be at least 1".to_owned()));
     }
     let refused = |error: String| Failure::Refused(format!("bench read: {error}"));
     let runs = measure(&flags).await.map_err(refused)?;

@@ -1,5 +1,5 @@
-//! `holdfast bench reserve`: RESERVE and UNRESERVE in turn. A call counts when it was accepted,
-//! which is after a quorum of the masters has it on disk and it is applied. Next: `read.rs`.
+//! `holdfast bench reserve`: alternates RESERVE and UNRESERVE. A call counts once it is accepted,
+//! which means that it is on a quorum's disks and applied.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ use crate::flags::Process;
 
 const BENCH: Process = Process {
     name: "bench reserve",
-    about: "Reserves and unreserves 0.01 MB of memory in turn and measures the calls; leaves \
-            everything as it was",
+    about: "Reserves and unreserves 0.01 MB of memory in turn and measures the calls; leaves the \
+         state unchanged",
     example: "--clients 1,64 --seconds 10",
 };
 
-/// Its definition.
+/// Builds the command's definition.
 pub(super) fn command() -> clap::Command {
     BENCH.command::<Flags>()
 }
@@ -31,35 +31,35 @@ pub(super) fn command() -> clap::Command {
 struct Flags {
     #[command(flatten)]
     target: Target,
-    /// Clients that call at a time, each on a connection of its own; several numbers are
-    /// measured one after the other
+    /// Number of concurrent clients, each on its own connection; each listed number is a separate
+    /// run
     #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "64")]
     clients: Vec<u16>,
-    /// How long each is measured
+    /// Duration of each run in seconds
     #[arg(long, value_name = "S", default_value = "5")]
     seconds: u32,
-    /// Agents that the calls are spread over
+    /// Number of agents to spread the calls over
     #[arg(long, value_name = "N", default_value = "1")]
     agents: u16,
-    /// Each client reserves under a label of its own instead of adding to one reservation
+    /// Give each client its own reservation label instead of sharing one reservation
     #[arg(long)]
     distinct: bool,
-    /// Further reservations that are there meanwhile, spread over the same agents
+    /// Extra reservations to make for the run, spread over the same agents
     #[arg(long, value_name = "N", default_value = "0")]
     reservations: u32,
-    /// Operations in one call: with more than one, each call is a transaction
+    /// Operations per call; more than one makes each call a transaction
     #[arg(long, value_name = "N", default_value = "1")]
     batch: u16,
-    /// Calls on gRPC streams instead of HTTP: the operations of a message stand for themselves
+    /// Use gRPC streams instead of HTTP; the operations of a message are independent calls
     #[arg(long)]
     stream: bool,
-    /// With --stream: they are one transaction
+    /// With --stream: send each message as one transaction
     #[arg(long, requires = "stream")]
     transaction: bool,
     /// With --stream: connections that the clients share
     #[arg(long, value_name = "N", default_value = "1", requires = "stream")]
     connections: u16,
-    /// Counts a call when its agent has it on disk, too
+    /// Count a call only once its agent has also written it to disk
     #[arg(long)]
     checkpointed: bool,
 }
@@ -69,7 +69,8 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (flags, _) = BENCH.parse::<Flags>(argv)?;
     let numbers = [flags.agents, flags.batch, flags.connections];
     if flags.clients.contains(&0) || numbers.contains(&0) {
-        let text = "bench reserve: --clients, --agents, --batch and --connections are at least 1";
+        let text =
+            "bench reserve: --clients, --agents, --batch and --connections must be at least 1";
         return Err(Failure::Usage(text.to_owned()));
     }
     let refused = |error: String| Failure::Refused(format!("bench reserve: {error}"));

@@ -1,5 +1,4 @@
-//! What a run came to: how long each call took, what failed, what it cost; as a row of a table
-//! and as JSON. Judges nothing. Next: `drive.rs`.
+//! The latencies, errors and CPU costs of a run, as a table row and as JSON.
 
 use std::time::Duration;
 
@@ -20,25 +19,25 @@ const HEADERS: [&str; 9] = [
     "CLIENT US/OP",
 ];
 
-/// What clients have seen.
+/// The latencies and errors that clients observed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Seen {
-    /// How long each call took that was answered as it should.
+    /// Latencies of the successful calls.
     pub(super) times: Vec<Duration>,
-    /// Calls that were not.
+    /// Number of failed calls.
     pub(super) errors: u64,
-    /// The first of them.
+    /// The first error message.
     pub(super) first_error: Option<String>,
 }
 
 impl Seen {
-    /// Notes a call that was not answered as it should.
+    /// Records a failed call.
     pub(super) fn fail(&mut self, error: impl FnOnce() -> String) {
         self.errors += 1;
         self.first_error.get_or_insert_with(error);
     }
 
-    /// Takes in what another client has seen.
+    /// Merges another client's samples.
     pub(super) fn add(&mut self, other: Self) {
         self.times.extend(other.times);
         self.errors += other.errors;
@@ -46,20 +45,20 @@ impl Seen {
     }
 }
 
-/// One run.
+/// The result of one run.
 #[derive(Debug, Clone)]
 pub(super) struct Figures {
-    /// Clients that called at a time.
+    /// Number of concurrent clients.
     pub(super) clients: usize,
     /// Operations in one call.
     pub(super) batch: usize,
-    /// How long they called.
+    /// Duration of the run.
     pub(super) elapsed: Duration,
-    /// What they saw; the times are sorted.
+    /// The clients' samples, with latencies sorted.
     pub(super) seen: Seen,
-    /// Processor time of all masters; none when they run elsewhere.
+    /// CPU time of all masters; `None` if they are remote.
     pub(super) servers: Option<Duration>,
-    /// Processor time of this process.
+    /// CPU time of this process.
     pub(super) client: Option<Duration>,
 }
 
@@ -68,12 +67,12 @@ impl Figures {
         self.seen.times.len() * self.batch
     }
 
-    /// Operations a second.
+    /// Returns operations per second.
     fn rate(&self) -> f64 {
         as_float(self.operations()) / self.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
     }
 
-    /// Microseconds of processor time for each operation.
+    /// Returns CPU microseconds per operation.
     fn each(&self, spent: Option<Duration>) -> Option<f64> {
         let operations = self.operations();
         (operations > 0).then(|| Some(spent?.as_secs_f64() * 1e6 / as_float(operations))).flatten()
@@ -122,18 +121,18 @@ pub(super) fn listing(runs: &[Figures]) -> Listing {
     }
 }
 
-/// The time that so many of a thousand did not exceed, of times that are sorted.
+/// Returns a quantile, given in thousandths, of sorted durations.
 pub(super) fn quantile(sorted: &[Duration], of_thousand: usize) -> Option<Duration> {
     let place = (sorted.len() * of_thousand).div_ceil(1000).saturating_sub(1);
     sorted.get(place).copied()
 }
 
-/// Milliseconds, for people.
+/// Converts a duration to fractional milliseconds.
 pub(super) fn milliseconds(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a count for people")]
+#[expect(clippy::cast_precision_loss, reason = "the value is only displayed")]
 fn as_float(count: usize) -> f64 {
     count as f64
 }

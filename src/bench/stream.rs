@@ -1,6 +1,5 @@
-//! The calls of `bench reserve` on operators' streams: each client has so many operations in one
-//! message under way, and sends the next one when all of them are answered. Clients share
-//! connections. Next: `reserve.rs`.
+//! The gRPC clients of `bench reserve`. Each has one message of operations in flight and sends the
+//! next when all are answered. Clients share connections.
 
 use std::time::{Duration, Instant};
 
@@ -23,14 +22,14 @@ use super::connection::Identity;
 use super::driver::{Meter, REST};
 use super::results::{Figures, Seen};
 
-/// Messages of a client that may wait to be sent.
+/// Capacity of a client's send queue.
 const MESSAGES: usize = 1;
-/// HTTP/2 windows that do not stand in the way.
+/// HTTP/2 window size, large enough not to limit throughput.
 const WINDOW: u32 = 4 << 20;
-/// Without an answer for so long a message has failed.
+/// Timeout of a message.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Whether the operations of a message stand for themselves.
+/// The grouping of a message's operations into calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bundle {
     /// Each is a call.
@@ -39,11 +38,11 @@ pub(super) enum Bundle {
     Transaction,
 }
 
-/// What the clients do.
+/// The workload.
 pub(super) struct Load {
-    /// Whom they ask.
+    /// The master to call.
     pub(super) address: String,
-    /// In whose name.
+    /// The caller's credentials.
     pub(super) identity: Identity,
     /// One reservation a client.
     pub(super) reservations: Vec<Reservation>,
@@ -51,13 +50,13 @@ pub(super) struct Load {
     pub(super) connections: usize,
     /// Operations in a message.
     pub(super) batch: u16,
-    /// What a message is.
+    /// The grouping of a message's operations.
     pub(super) bundle: Bundle,
     /// Whether an answer waits for the agent's disk.
     pub(super) is_checkpointed: bool,
 }
 
-/// Has all clients call for `time`, in a thread that does nothing else.
+/// Runs the clients for `time` on a dedicated thread.
 pub(super) async fn drive(load: Load, time: Duration, pids: Vec<u32>) -> Result<Figures, String> {
     let work = move || {
         let runtime = Builder::new_current_thread().enable_all().build();
@@ -110,7 +109,7 @@ struct Client {
     cycle: [ExecuteRequest; 2],
     place: usize,
     seen: Seen,
-    /// A stream that broke serves no more calls.
+    /// Whether the stream has failed.
     is_broken: bool,
 }
 
@@ -123,7 +122,8 @@ impl Client {
         let (requests, outbound) = mpsc::channel(MESSAGES);
         let mut request = tonic::Request::new(ReceiverStream::new(outbound));
         if let Some(authorization) = &load.identity.authorization {
-            let value = authorization.parse().map_err(|_| "the credential is no header")?;
+            let value =
+                authorization.parse().map_err(|_| "the credential is not a valid header")?;
             request.metadata_mut().insert("authorization", value);
         }
         let answers = OperatorServiceClient::new(channel).execute(request).await;
@@ -154,7 +154,7 @@ impl Client {
         self
     }
 
-    /// Ends the cycle that was begun.
+    /// Completes the current cycle, so that nothing stays reserved.
     async fn end(mut self) -> Seen {
         if self.place != 0
             && !self.is_broken
@@ -165,7 +165,7 @@ impl Client {
         self.seen
     }
 
-    /// Sends one message and waits until all of it is answered, and as it should.
+    /// Sends one message and waits for all of its answers; fails on any rejection.
     async fn exchange(&mut self) -> Result<(), String> {
         let message = self.cycle[self.place].clone();
         let mut left = message.calls.len();
@@ -193,7 +193,7 @@ impl Client {
                         refused.get_or_insert(format!("{} {}", no.status, no.message));
                     }
                     Some(Outcome::DryRun(_)) | None => {
-                        refused.get_or_insert("an answer that was not asked for".to_owned());
+                        refused.get_or_insert("unexpected answer type".to_owned());
                     }
                 }
             }

@@ -1,5 +1,5 @@
-//! The cluster that is measured: whom to ask, in whose name, and which of its processes run on
-//! this machine. Calls of a bench that are not measured go this way too. Next: `calls.rs`.
+//! The cluster under test: its addresses, credentials and local process ids. Unmeasured setup calls
+//! go through here.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -13,53 +13,53 @@ use serde_json::Value;
 use super::connection::{Connection, Identity};
 use crate::cli::Output;
 
-/// Where a cluster is looked for when nothing is said.
+/// The default master address.
 const MASTER_DEFAULT: &str = "127.0.0.1:5050";
-/// How long a call that is not measured may take, with all its attempts.
+/// Timeout of a setup call, including retries.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How long one attempt may take.
+/// Timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
-/// Which cluster is measured.
+/// Flags that select the cluster under test.
 #[derive(Debug, clap::Args)]
 pub(super) struct Target {
     /// Public addresses of the masters, separated by commas [default: 127.0.0.1:5050]
     #[arg(long, value_name = "H:P,…", value_delimiter = ',')]
     master: Vec<String>,
-    /// Directory of a `holdfast dev` cluster: its masters are asked, and their processor time is
-    /// read
+    /// Directory of a `holdfast dev` cluster; gives the masters' addresses and enables CPU
+    /// measurement
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Who asks
+    /// Principal to authenticate as
     #[arg(long, value_name = "NAME")]
     principal: Option<String>,
     /// Secret of the principal
     #[arg(long, value_name = "TEXT", requires = "principal")]
     secret: Option<String>,
-    /// Form of the answer
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     pub(super) output: Output,
 }
 
-/// A cluster that can be asked.
+/// The API of the cluster under test.
 pub(super) struct Ground {
     /// Public addresses of all masters that are known.
     pub(super) masters: Vec<String>,
     /// Process ids of all masters; empty when they run elsewhere.
     pub(super) pids: Vec<u32>,
-    /// In whose name it is asked.
+    /// The caller's credentials.
     pub(super) identity: Identity,
-    /// The principal of what is reserved.
+    /// The principal recorded in reservations.
     pub(super) principal: Option<String>,
 }
 
 impl Target {
-    /// The cluster, as far as the flags say.
+    /// Resolves the flags to the cluster's API.
     pub(super) fn ground(&self) -> Result<Ground, String> {
         Ground::new(self.cluster()?.as_ref(), self)
     }
 
-    /// Its processes, where they run on this machine.
+    /// Opens the local cluster, if `--dir` is given.
     pub(super) fn cluster(&self) -> Result<Option<Cluster>, String> {
         let open = |dir| {
             let dir = std::path::absolute(dir).map_err(|error| error.to_string())?;
@@ -70,7 +70,7 @@ impl Target {
 }
 
 impl Ground {
-    /// The cluster that the flags and the directory name.
+    /// Combines the flags with the local cluster's configuration.
     pub(super) fn new(cluster: Option<&Cluster>, target: &Target) -> Result<Self, String> {
         let given = match (&target.principal, &target.secret) {
             (Some(principal), Some(secret)) => {
@@ -85,7 +85,7 @@ impl Ground {
             (given, _) => given,
         };
         if cluster.is_some_and(|c| trusted_file(c.argv(Member::Master(0))).is_some()) {
-            return Err("the masters of this cluster speak TLS, and this bench does not".to_owned());
+            return Err("the cluster uses TLS, which benchmarks do not support".to_owned());
         }
         let masters = match cluster {
             Some(cluster) if target.master.is_empty() => cluster.masters(),
@@ -110,8 +110,8 @@ impl Ground {
         })
     }
 
-    /// Sends to whoever leads until there is an answer of this status; gives its body and the
-    /// address that it came from. The request must be one that may be repeated.
+    /// Sends a request to the leader until it returns `expected`; returns the body and the leader's
+    /// address. The request must be safe to retry.
     pub(super) async fn ask(
         &self,
         request: impl Fn(&str) -> Vec<u8>,
@@ -136,14 +136,14 @@ impl Ground {
                 Err(_) => (None, format!("no answer within {} s", ATTEMPT.as_secs())),
             };
             if begin.elapsed() > PATIENCE {
-                return Err(format!("nobody leads: {address}: {why}"));
+                return Err(format!("no leader: {address}: {why}"));
             }
             if next.is_none() {
                 wait::pause().await;
             }
             address = next.unwrap_or_else(|| self.masters[attempt % self.masters.len()].clone());
         }
-        unreachable!("attempts are counted without end")
+        unreachable!("the loop is unbounded")
     }
 
     /// GET of `path` at the leader, and the leader's address.
@@ -151,16 +151,16 @@ impl Ground {
         let request = |address: &str| self.identity.get(address, path);
         let (body, address) = self.ask(request, 200).await?;
         let value = serde_json::from_slice(&body)
-            .map_err(|error| format!("{address}{path} is no JSON: {error}"))?;
+            .map_err(|error| format!("{address}{path} is not valid JSON: {error}"))?;
         Ok((value, address))
     }
 
-    /// POST of `body` to `path` at the leader, done once however often it has to be sent.
+    /// POSTs `body` to the leader with a random idempotency key, so that retries are safe.
     pub(super) async fn post(&self, path: &str, body: &Value) -> Result<(), String> {
         self.post_keyed(path, &format!("bench-{:032x}", rand::random::<u128>()), body).await
     }
 
-    /// The same under a key of the caller's.
+    /// Like `post`, with the caller's key.
     pub(super) async fn post_keyed(
         &self,
         path: &str,

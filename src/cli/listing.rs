@@ -1,5 +1,5 @@
-//! Lists, as all commands show them: a table for people, JSON or YAML for programs, sorted by any
-//! column, once or again and again. Must not know what is listed. Next: `watch.rs`, `table.rs`.
+//! Output of list commands: a table, JSON or YAML, optionally sorted by a column and refreshed with
+//! `--watch`.
 
 use std::cmp::Ordering;
 
@@ -11,25 +11,25 @@ use super::output::{Output, Screen, print, table};
 use super::watch::Watch;
 use crate::exit::Failure;
 
-/// A list with columns for people and a value for programs.
+/// A list in both tabular and JSON form.
 pub(crate) struct Listing {
     /// Names of the columns.
     pub(crate) headers: Vec<&'static str>,
-    /// How many of them the plain table shows.
+    /// Number of leading columns shown without `-o wide`.
     pub(crate) narrow: usize,
-    /// One text per column.
+    /// The rows, with one cell per column.
     pub(crate) rows: Vec<Vec<String>>,
-    /// The same as JSON: mostly an array with an entry for each row.
+    /// The list as JSON; usually an array with one entry per row.
     pub(crate) json: Value,
 }
 
 impl Listing {
-    /// Prints it in the form asked for.
+    /// Prints the list in the given format.
     pub(crate) fn print(self, output: Output) -> Result<(), Failure> {
         print(&self.text(output, Screen::of_output())?)
     }
 
-    /// It in the form asked for. The plain table fits the screen, if there is one.
+    /// Renders the list in the given format. The plain table is fitted to `screen`, if any.
     pub(super) fn text(
         mut self,
         output: Output,
@@ -48,7 +48,7 @@ impl Listing {
         Ok(table::render(&self.headers, &self.rows))
     }
 
-    /// Brings the rows, and the entries for programs with them, into the order of a column.
+    /// Sorts the rows, and the JSON entries with them, by a column.
     fn sort(&mut self, column: &str) -> Result<(), Failure> {
         let place = self.headers.iter().position(|header| header.eq_ignore_ascii_case(column));
         let place = place.ok_or_else(|| {
@@ -70,7 +70,7 @@ impl Listing {
 /// Flags of every command that lists something.
 #[derive(Debug, Default, Args)]
 pub(super) struct View {
-    /// Sort by this column, named as -o wide has it
+    /// Sort by this column (any column of -o wide)
     #[arg(long, value_name = "COLUMN")]
     sort_by: Option<String>,
     #[command(flatten)]
@@ -78,7 +78,7 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Prints what `look` finds, as often as is asked for.
+    /// Prints the list that `fetch` returns, once or repeatedly with `--watch`.
     pub(super) async fn show(
         &self,
         client: &mut Client,
@@ -96,14 +96,14 @@ impl View {
     }
 }
 
-/// A cell as texts and the numbers between them.
+/// A run of digits or of other characters within a cell.
 #[derive(Debug, PartialEq, PartialOrd)]
 enum Part<'a> {
     Number(f64),
     Text(&'a str),
 }
 
-/// The order in which people expect cells: S2 before S10, cpus:0.5 before cpus:4, 10.0.0.9 before
+/// Compares cells in natural order: S2 before S10, cpus:0.5 before cpus:4, 10.0.0.9 before
 /// 10.0.0.10.
 fn compare(one: &str, other: &str) -> Ordering {
     parts(one).partial_cmp(&parts(other)).unwrap_or(Ordering::Equal)
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(table[0], "ID   TEXT");
         assert!(table.iter().all(|line| line.chars().count() <= 80), "{table:#?}");
         assert!(table[2].ends_with('…'));
-        // Whoever reads a pipe gets everything.
+        // Piped output is not truncated.
         assert!(lines(Output::Table, None)[2].len() > 100);
         let wide = lines(Output::Wide, Some(Screen::SMALLEST));
         assert!(wide[0].ends_with("MORE") && wide[2].len() > 100, "{wide:#?}");

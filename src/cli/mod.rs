@@ -1,12 +1,14 @@
-//! The operator commands, over the public HTTP API only; `snapshot`, `recover` and `debug` also
-//! read and write what no master has open. This file knows the words of the command
-//! line and sends each to the file of its noun. A command that is listed here exists.
+//! The operator commands. They use only the public HTTP API, except that `snapshot`, `recover`,
+//! `audit` and `debug` also work on the files of a stopped master. This file defines the command
+//! line and dispatches to `commands/`.
 //!
-//! Reading order: [`target`], [`context`], [`call`], [`client`] (finds the leader, retries what is
-//! safe), [`refusal`], [`output`], [`listing`] (what all lists share), [`watch`],
-//! [`table`], [`tone`], [`named`], [`selection`], [`mutation`] (what all mutating commands share),
-//! [`resource`] (resources as operators write and read them), then one file per noun, [`manual`]
-//! and [`completion`].
+//! - `client/`: connection flags, contexts, leader discovery and retries
+//! - `commands/`: one module per noun
+//! - `output/`: output formats, tables and escaping
+//! - `listing.rs`, `watch.rs`, `selection.rs`: sorting, `--watch` and filters of list commands
+//! - `mutation.rs`: flags and results shared by mutating commands
+//! - `resolve.rs`: abbreviated ids and names
+//! - `resource.rs`: parsing and display of resources
 
 use std::path::PathBuf;
 
@@ -60,7 +62,7 @@ use self::commands::weight;
 use client::target::Target;
 use watch::Watch;
 
-/// Commands that ask no masters: a mistake among the contexts is not in their way.
+/// Commands that contact no master, and so must work even if the current context is invalid.
 const WITHOUT_CLUSTER: [&str; 4] = ["context", "recover", "man", "completion"];
 
 /// Raft-replicated cluster master for dynamic reservations and persistent volumes
@@ -74,15 +76,15 @@ struct Cli {
     command: Command,
 }
 
-/// The commands. The first four are processes: their flags are parsed elsewhere, and they stand
-/// here for the list that `--help` prints.
+/// The top-level commands. `master`, `agent`, `dev`, `drill` and `bench` parse their flags
+/// elsewhere and appear here so that `--help` lists them.
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run one master of a cluster (see: holdfast master --help)
     #[command(disable_help_flag = true)]
     Master,
-    /// Run the agent of one machine (see: holdfast agent --help), or see to agents: list, inspect,
-    /// drain, deactivate, reactivate, gone, reconcile
+    /// Run an agent (see: holdfast agent --help), or manage agents: list, inspect, drain,
+    /// deactivate, reactivate, gone, reconcile, set-principal
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Agent {
         #[command(subcommand)]
@@ -91,132 +93,132 @@ enum Command {
     /// Run a local cluster of separate processes (see: holdfast dev --help)
     #[command(disable_help_flag = true)]
     Dev,
-    /// Break a local cluster on purpose and check it (see: holdfast drill --help)
+    /// Inject faults into a local cluster and check its invariants (see: holdfast drill --help)
     #[command(disable_help_flag = true)]
     Drill,
-    /// Measure a cluster (see: holdfast bench --help)
+    /// Benchmark a cluster (see: holdfast bench --help)
     #[command(disable_help_flag = true)]
     Bench,
-    /// Show masters, their agreement, and a summary of the agents
+    /// Show the masters' roles and digests, and a summary of the agents
     #[command(after_help = "Example: holdfast status --watch")]
     Status(Watch),
-    /// Show masters, agents, reservations and events on one screen, until q is pressed
+    /// Show a live view of masters, agents, reservations and events; press q to quit
     #[command(after_help = "Example: holdfast top --interval 5s")]
     Top(top::Top),
-    /// Look for whatever is wrong with masters, disks, clocks and agents, and say what to do
+    /// Diagnose problems with masters, disks, clocks and agents, and suggest fixes
     #[command(after_help = "Example: holdfast doctor")]
     Doctor,
-    /// Reserve resources of an agent for a role
+    /// List, create, renew and delete reservations
     Reservation {
         #[command(subcommand)]
         command: reservation::Command,
     },
-    /// Persistent volumes
+    /// Manage persistent volumes
     Volume {
         #[command(subcommand)]
         command: volume::Command,
     },
-    /// Do several operations, on one or many agents: all of them, or none
+    /// Apply several operations, on one or more agents, as one atomic transaction
     Apply(apply::Apply),
-    /// Destroy and unreserve all of a role, a framework or a label, also on agents that are away
+    /// Remove all volumes and reservations of a role, framework or label, even on offline agents
     Purge {
         #[command(subcommand)]
         command: purge::Command,
     },
-    /// Say why something does not come about: the first check that fails, agent by agent
+    /// Explain why a reservation, volume or offer is not possible, agent by agent
     Explain {
         #[command(subcommand)]
         command: explain::Command,
     },
-    /// Operations on agents' resources and how they ended
+    /// List, inspect and wait for resource operations
     Operation {
         #[command(subcommand)]
         command: operation::Command,
     },
-    /// Frameworks: who uses the cluster
+    /// List, inspect and tear down frameworks
     Framework {
         #[command(subcommand)]
         command: framework::Command,
     },
-    /// Tasks of all frameworks
+    /// List tasks
     Task {
         #[command(subcommand)]
         command: task::Command,
     },
-    /// Roles and what is held for each
+    /// List roles with their resources, and guard roles
     Role {
         #[command(subcommand)]
         command: role::Command,
     },
-    /// The masters: who takes part in the cluster, and how one comes and goes
+    /// Manage the masters: membership and leadership
     Server {
         #[command(subcommand)]
         command: server::Command,
     },
-    /// Backups of the masters' state: save one, look into it, and begin again from it
+    /// Save, inspect, verify and restore backups of the masters' state
     Snapshot {
         #[command(subcommand)]
         command: snapshot::Command,
     },
-    /// Quota of roles: what is kept for each, and what it never exceeds
+    /// Manage role quotas (guarantees and limits)
     Quota {
         #[command(subcommand)]
         command: quota::Command,
     },
-    /// Weights of roles
+    /// Manage role weights
     Weight {
         #[command(subcommand)]
         command: weight::Command,
     },
-    /// Maintenance of machines: when they are out of service, and that they go down and up
+    /// Manage the maintenance schedule, and take machines down or bring them up
     Maintenance {
         #[command(subcommand)]
         command: maintenance::Command,
     },
-    /// Make the directory of one master the whole cluster, when the majority is lost for good
+    /// Rebuild a single-master cluster from one survivor after the majority is permanently lost
     #[command(after_help = "Example: holdfast recover --work-dir m3 --dry-run")]
     Recover(recover::Recover),
-    /// Look into the directory of a master that does not run, or gather what support needs
+    /// Dump a stopped master's log or state, or collect a support bundle
     Debug {
         #[command(subcommand)]
         command: debug::Command,
     },
-    /// Tell what happens, from now on or from a place of the log
+    /// Stream cluster events, from now or from a log index
     #[command(after_help = "Example: holdfast events --after 57")]
     Events(events::Events),
-    /// The trail of requests
+    /// List and verify the audit log
     Audit {
         #[command(subcommand)]
         command: audit::Command,
     },
-    /// What the caller may do, access control lists, hashes of secrets
+    /// Check permissions, manage ACLs and hash secrets
     Auth {
         #[command(subcommand)]
         command: auth::Command,
     },
-    /// Clusters with a name, and the flags that each is asked with
+    /// Manage named sets of connection flags, one per cluster
     Context {
         #[command(subcommand)]
         command: context::Command,
     },
-    /// Write the manual: a page for each command
+    /// Generate a man page for each command
     #[command(after_help = "Example: holdfast man --dir /usr/local/share/man/man1")]
     Man {
-        /// Directory of the pages; it is made where it is missing
+        /// Output directory; created if missing
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
     },
-    /// Print a script with which a shell completes commands, flags, and what the cluster has
+    /// Print a shell completion script for commands, flags and object names
     #[command(after_help = "Example: holdfast completion bash > \
                             /etc/bash_completion.d/holdfast")]
     Completion {
-        /// Which shell
+        /// Shell to generate the script for
         #[arg(value_enum)]
         shell: Shell,
     },
 }
 
-/// What the operator commands are. A noun shows the examples of all its commands.
+/// Builds the clap definition. Each noun's help lists the examples of its subcommands.
 fn definition() -> clap::Command {
     Cli::command().mut_subcommands(|noun| {
         let examples: Vec<String> = noun.get_subcommands().filter_map(example).collect();
@@ -233,20 +235,20 @@ fn example(command: &clap::Command) -> Option<String> {
     text.lines().find_map(|line| line.strip_prefix("Example: ")).map(str::to_owned)
 }
 
-/// Whether `holdfast agent …` asks for agents rather than runs one.
+/// Returns whether `holdfast agent …` is an operator command rather than the agent process.
 pub(crate) fn is_agent_command(argv: &[String]) -> bool {
     argv.iter().any(|argument| agent::WORDS.contains(&argument.as_str()))
 }
 
-/// A command line that was taken.
+/// A parsed command line.
 struct Taken {
     cli: Cli,
     matches: ArgMatches,
-    /// Where flags are from that nobody typed.
+    /// Origins of the flags that came from a context.
     origins: Origins,
 }
 
-/// Takes a command line, with what its context adds.
+/// Parses a command line and merges in the flags of its context.
 fn take(argv: &[String]) -> Result<Taken, Failure> {
     let command = definition().no_binary_name(true);
     let wrong = |error: &clap::Error| flags::failure(error, "");
@@ -265,7 +267,7 @@ fn take(argv: &[String]) -> Result<Taken, Failure> {
     Ok(Taken { cli, matches, origins })
 }
 
-/// A wrong flag, with the place where it stands.
+/// Adds the offending flag's origin to a usage error.
 fn explained(origins: &Origins, failure: Failure) -> Failure {
     match failure {
         Failure::Usage(line) => Failure::Usage(origins.explain(&line)),
@@ -282,7 +284,8 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     let principal = principal.as_deref();
     match cli.command {
         Command::Master | Command::Dev | Command::Drill | Command::Bench => {
-            let text = "master, dev, drill and bench take flags of their own: put the word first";
+            let text = "master, dev, drill and bench have their own flags: put the command before \
+                 any flag";
             Err(Failure::Usage(text.to_owned()))
         }
         Command::Agent { command } => agent::run(&mut client, output, command).await,

@@ -1,6 +1,5 @@
-//! What all mutating commands share: `--dry-run`, `--wait`, `--timeout`, `--key`, `--if-version`,
-//! the call itself, and how its outcome is shown. Must not know what a call changes.
-//! Next: `resource.rs`.
+//! The flags shared by mutating commands (`--dry-run`, `--wait`, `--timeout`, `--key`,
+//! `--if-version`), and the code that sends such a call and prints its result.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
@@ -16,12 +15,12 @@ use super::resource;
 use crate::exit::{DETAIL, Failure};
 use crate::progress::Progress;
 
-/// What a mutating command waits for.
+/// The state that a mutating command waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Wait {
-    /// A quorum of masters has it, and it is applied
+    /// Committed by a quorum of masters and applied
     Committed,
-    /// The agent has it on its disk
+    /// Also written to the agent's disk
     Checkpointed,
 }
 
@@ -37,21 +36,21 @@ impl Wait {
 /// Flags of every mutating command.
 #[derive(Debug, Args)]
 pub(super) struct Mutation {
-    /// Show what would change, or every check that fails, and do nothing
+    /// Show the changes or the failing checks without executing anything
     #[arg(long)]
     dry_run: bool,
-    /// Wait until the agent has it on its disk, or for less with =committed
+    /// Wait for this state; a bare --wait means checkpointed on the agent's disk
     #[arg(long, value_enum, num_args = 0..=1, require_equals = true, value_name = "STATE")]
     #[arg(default_value = "committed", default_missing_value = "checkpointed")]
     wait: Wait,
-    /// How long to wait for the agent
+    /// Maximum time to wait for the agent
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     timeout: Duration,
-    /// Name of this call: the same command with the same key is done once, and tells its outcome
-    /// again [default: made for this call]
+    /// Idempotency key: repeating the command with the same key returns the first result instead of
+    /// executing again [default: random]
     #[arg(long, value_name = "TEXT", value_parser = key)]
     key: Option<String>,
-    /// Whether what is in the way of nothing but care is to be done
+    /// Whether to send `force=true`, which overrides safety checks.
     #[arg(skip)]
     is_forced: bool,
 }
@@ -59,7 +58,7 @@ pub(super) struct Mutation {
 /// Flag of mutating commands on one agent.
 #[derive(Debug, Args)]
 pub(super) struct IfVersion {
-    /// Do it only while the agent's resources have this version (see: agent list)
+    /// Execute only if the agent's resource version equals NUMBER (see: agent list -o wide)
     #[arg(long, value_name = "NUMBER")]
     if_version: Option<u64>,
 }
@@ -69,7 +68,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     parse::duration(text).map_err(|error| error.to_string())
 }
 
-/// Parses an idempotency key: what fits into a header, in the bounds of the masters.
+/// Parses an idempotency key: a valid header value within the masters' length limit.
 pub(super) fn key(text: &str) -> Result<String, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
     match is_plain && text.trim() == text && (1..=128).contains(&text.len()) {
@@ -79,18 +78,17 @@ pub(super) fn key(text: &str) -> Result<String, String> {
 }
 
 impl Mutation {
-    /// The same call, done in spite of what only warns.
+    /// Sets whether the call overrides safety checks.
     pub(super) fn forced(self, is_forced: bool) -> Self {
         Self { is_forced, ..self }
     }
 
-    /// Whether nothing is to be done.
+    /// Returns whether `--dry-run` was given.
     pub(super) fn is_dry_run(&self) -> bool {
         self.dry_run
     }
 
-    /// Makes the operator call of that type on resources (or volumes) of one agent, and prints
-    /// under which operation id it was accepted.
+    /// Sends an operator call of type `kind` for one agent and prints its operation id.
     pub(super) async fn execute(
         &self,
         client: &mut Client,
@@ -103,12 +101,12 @@ impl Mutation {
         self.send(client, output, "/api/v1", &call, version.if_version).await
     }
 
-    /// How long agents are waited for; none when they are not.
+    /// Returns how long to wait for agents, or `None` if the command only waits for the commit.
     pub(super) fn patience(&self) -> Option<Duration> {
         (self.wait == Wait::Checkpointed).then_some(self.timeout)
     }
 
-    /// The call that POSTs `body` to `path` as these flags say.
+    /// Builds the call that POSTs `body` to `path` with these flags.
     pub(super) fn call<'a>(&self, path: &str, body: &'a Value) -> Mutating<'a> {
         Mutating {
             path: format!("{path}{}", self.query()),
@@ -123,7 +121,7 @@ impl Mutation {
         }
     }
 
-    /// POSTs `body` to `path` and prints what came of it.
+    /// POSTs `body` to `path` and prints the result.
     pub(super) async fn send(
         &self,
         client: &mut Client,
@@ -169,13 +167,13 @@ impl Mutation {
     }
 }
 
-/// The dry run of a call, whatever the flags say.
+/// Builds a dry run of a call, regardless of the flags.
 pub(super) fn trial<'a>(path: &str, body: &'a Value) -> Mutating<'a> {
     let path = format!("{path}?dry_run=true");
     Mutating { path, body, wait: Duration::ZERO, key: Key::None, if_version: None }
 }
 
-/// What would change by agent, or the checks that fail; a failure when there are any.
+/// Prints a dry run's changes by agent. Fails as the real call would if any check fails.
 pub(super) fn show_dry_run(answer: &Value, output: Output) -> Result<(), Failure> {
     if output.is_data() {
         print_data(output, answer)?;
@@ -191,7 +189,7 @@ pub(super) fn show_dry_run(answer: &Value, output: Output) -> Result<(), Failure
     }
     let failing = answer["failing"].as_array().map_or(&[][..], Vec::as_slice);
     let Some(first) = failing.first() else {
-        let text = "nothing was done: the call would be accepted\n";
+        let text = "dry run: the call would be accepted; nothing was changed\n";
         return if output.is_data() { Ok(()) } else { print(text) };
     };
     let reports: Vec<String> = failing
@@ -224,7 +222,7 @@ fn shown_change(change: &Value) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// Asks on the terminal; without one, the answer must come by flag.
+/// Asks for confirmation on the terminal. Without a terminal, `--yes` is required.
 pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::Usage("this cannot be undone: add --yes".to_owned()));
@@ -234,7 +232,7 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     let read = io::stderr().flush().and_then(|()| io::stdin().read_line(&mut answer));
     match read {
         Ok(_) if matches!(answer.trim(), "y" | "Y" | "yes") => Ok(()),
-        Ok(_) | Err(_) => Err(Failure::Refused("nothing was done".to_owned())),
+        Ok(_) | Err(_) => Err(Failure::Refused("cancelled; nothing was changed".to_owned())),
     }
 }
 

@@ -1,20 +1,19 @@
-//! How things are named on the command line: by id, by a part of one that means only one thing, or
-//! by a name of their own. Next: `selection.rs`.
+//! Resolves command-line names: a full id, an unambiguous abbreviation of one, or a name.
 
 use serde_json::Value;
 
 use crate::exit::Failure;
 
-/// Letters of a cluster's id, which those of its agents and frameworks begin with.
+/// Length of a cluster id, which prefixes agent and framework ids.
 const CLUSTER_ID_LETTERS: usize = 19;
-/// What ids of reservations begin with.
+/// Prefix of reservation ids.
 const RESERVATION: &str = "rsv-";
-/// Letters of such an id that are told where there is little room.
+/// Length of an abbreviated reservation id in narrow tables.
 const RESERVATION_LETTERS: usize = RESERVATION.len() + 8;
-/// With fewer a slip of the hand could mean some reservation.
+/// Shortest accepted prefix; with fewer characters a typo could match another reservation.
 const RESERVATION_LETTERS_MIN: usize = RESERVATION.len() + 4;
 
-/// An id as short as it can be said to a command; none where a text is no such id.
+/// Returns the abbreviation of an id that commands accept, or `None` if `id` has no known form.
 pub(super) fn short(id: &str) -> Option<&str> {
     if let Some(digits) = id.strip_prefix(RESERVATION) {
         let is_id = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -29,17 +28,17 @@ pub(super) fn short(id: &str) -> Option<&str> {
     is_id.then_some(rest)
 }
 
-/// Whether `name` is the end of an id, behind a dash.
+/// Returns whether `name` is a suffix of `id` that follows a dash.
 pub(super) fn is_end(id: &str, name: &str) -> bool {
     id.strip_suffix(name).is_some_and(|rest| rest.ends_with('-'))
 }
 
-/// Whether `name` is the beginning of a reservation's id.
+/// Returns whether `name` is a long enough prefix of a reservation id.
 pub(super) fn is_reservation(id: &str, name: &str) -> bool {
     name.len() >= RESERVATION_LETTERS_MIN && id.starts_with(name)
 }
 
-/// The entry that `name` means: the one whose `key` is just that, or else the only one that fits.
+/// Returns the entry whose `key` equals `name`, or else the only entry that the predicate accepts.
 pub(super) fn one<'a>(
     noun: &str,
     entries: &'a [Value],
@@ -54,12 +53,12 @@ pub(super) fn one<'a>(
     let fitting: Vec<&Value> = entries.iter().filter(|entry| fits(id(entry), entry)).collect();
     match fitting.as_slice() {
         [entry] => Ok(entry),
-        [] => Err(Failure::Refused(format!(
-            "no {noun} is called '{name}'; see: holdfast {noun} list"
-        ))),
+        [] => {
+            Err(Failure::Refused(format!("no {noun} matches '{name}'; see: holdfast {noun} list")))
+        }
         several => {
             let ids: Vec<&str> = several.iter().map(|entry| id(entry)).collect();
-            Err(Failure::Usage(format!("'{name}' may mean any of {}", ids.join(", "))))
+            Err(Failure::Usage(format!("'{name}' is ambiguous; it matches {}", ids.join(", "))))
         }
     }
 }
@@ -100,7 +99,7 @@ mod tests {
         assert_eq!(found("a-1"), Ok(json!("a-1")));
         assert_eq!(found("2"), Ok(json!("c-2")));
         assert!(matches!(found("1"), Err(Failure::Usage(_))));
-        let unknown = "no thing is called '3'; see: holdfast thing list";
+        let unknown = "no thing matches '3'; see: holdfast thing list";
         assert_eq!(found("3"), Err(Failure::Refused(unknown.to_owned())));
     }
 }

@@ -1,5 +1,5 @@
-//! Resources as operators write them (`cpus:1;mem:128`) and as masters list them. Built on the
-//! vocabulary crate: the same parser and the same text as everywhere. Next: `agent.rs`.
+//! Converts resources between command-line text (`cpus:1;mem:128`) and the masters' JSON, using the
+//! parser and formatting of the `resources` crate.
 
 use resources::format::parse;
 use resources::format::wire::{Format, ResourceForm};
@@ -18,11 +18,11 @@ pub(super) struct Held {
     pub(super) resource: Resource,
     /// Role of the top reservation.
     pub(super) role: String,
-    /// The id, when it is a volume.
+    /// The volume id, if this is a volume.
     pub(super) volume_id: Option<String>,
-    /// Without its reservations, in one line.
+    /// One-line text without the reservations.
     pub(super) text: String,
-    /// As the master sent it; fit to be posted back.
+    /// The JSON as the master sent it, which can be posted back.
     pub(super) json: Value,
 }
 
@@ -39,14 +39,14 @@ impl Held {
     }
 }
 
-/// Every reserved resource of an entry of `/slaves`.
+/// Returns the reserved resources of a `/slaves` entry.
 pub(super) fn reserved(agent: &Value) -> Result<Vec<Held>, Failure> {
     let roles = agent["reserved_resources_full"].as_object();
     let lists = roles.into_iter().flat_map(|roles| roles.values()).filter_map(Value::as_array);
     lists.flatten().map(held).collect()
 }
 
-/// A reserved resource as the master lists it.
+/// Parses a reserved resource from the master's JSON.
 pub(super) fn held(json: &Value) -> Result<Held, Failure> {
     let resource = read(json)?;
     Ok(Held {
@@ -58,10 +58,10 @@ pub(super) fn held(json: &Value) -> Result<Held, Failure> {
     })
 }
 
-/// A resource as the master lists it.
+/// Parses a resource from the master's JSON.
 pub(super) fn read(json: &Value) -> Result<Resource, Failure> {
     let unreadable = |error: &dyn std::fmt::Display| {
-        Failure::Refused(format!("the master lists an unreadable resource: {error}"))
+        Failure::Refused(format!("cannot parse a resource from the master: {error}"))
     };
     let form: ResourceForm =
         serde_json::from_value(json.clone()).map_err(|error| unreadable(&error))?;
@@ -102,7 +102,7 @@ pub(super) fn labels(labels: &[Label]) -> Labels {
     Labels::from(labels.to_vec())
 }
 
-/// Labels as the master lists them, in one line.
+/// Formats the master's JSON labels on one line.
 pub(super) fn listed_labels(labels: &Value) -> String {
     let label = |label: &Value| match label["value"].as_str() {
         Some(value) => format!("{}={value}", text(&label["key"])),
@@ -112,7 +112,7 @@ pub(super) fn listed_labels(labels: &Value) -> String {
     labels.collect::<Vec<_>>().join(" ")
 }
 
-/// Resources as an operator call carries them.
+/// Serializes resources for an operator call.
 pub(super) fn wire(resources: &[Resource]) -> Result<Vec<Value>, Failure> {
     let broken = |error: &dyn std::fmt::Display| Failure::Usage(error.to_string());
     let forms = resources.iter().map(|resource| {
@@ -122,7 +122,7 @@ pub(super) fn wire(resources: &[Resource]) -> Result<Vec<Value>, Failure> {
     forms.collect()
 }
 
-/// One of Mesos' summaries, `{"cpus": 4.0, …}`, in one line without the zeros.
+/// Formats a Mesos summary such as `{"cpus": 4.0, …}` on one line, omitting zeros.
 pub(super) fn summary(summary: &Value) -> String {
     let entries = summary.as_object().into_iter().flatten();
     let texts: Vec<String> = entries

@@ -1,5 +1,4 @@
-//! What of a list is wanted, for the lists that masters select from: by fields of its entries and
-//! by labels. Must not know the lists. Next: `resource.rs`.
+//! The `--field` and `--label` filters, which the master evaluates.
 
 use std::collections::BTreeMap;
 
@@ -10,21 +9,21 @@ use super::client::call::query;
 use super::commands::{agent, operation};
 use crate::exit::Failure;
 
-/// The field of all entries that lie on an agent.
+/// The field that holds an entry's agent id.
 const AGENT_ID: &str = "agent_id";
 
-/// Flag of the lists that masters select from.
+/// The `--field` filter.
 #[derive(Debug, Default, Args)]
 pub(super) struct Fields {
-    /// Only entries with this value in a field of -o json; may be repeated
+    /// Filter by a field of the -o json output; may be repeated
     #[arg(long = "field", value_name = "NAME=VALUE", value_parser = field)]
     fields: Vec<(String, String)>,
 }
 
-/// Flag of those whose entries have labels.
+/// The `--label` filter.
 #[derive(Debug, Default, Args)]
 pub(super) struct Labels {
-    /// Only entries with this label; may be repeated
+    /// Filter by label; may be repeated
     #[arg(short = 'l', long = "label", value_name = "KEY[=VALUE]")]
     labels: Vec<String>,
 }
@@ -37,12 +36,12 @@ fn field(text: &str) -> Result<(String, String), String> {
 }
 
 impl Fields {
-    /// Path and query of the list at `path`. An agent may be named as everywhere.
+    /// Returns `path` with the filters as its query. Agent names are resolved to ids.
     pub(super) async fn path(&self, client: &mut Client, path: &str) -> Result<String, Failure> {
         self.path_with(client, path, &Labels::default()).await
     }
 
-    /// The same, of a list whose entries have labels.
+    /// Like `path`, with label filters too.
     pub(super) async fn path_with(
         &self,
         client: &mut Client,
@@ -58,7 +57,7 @@ impl Fields {
                 _ => value.clone(),
             };
             if wanted.insert(name.as_str(), value).is_some() {
-                return Err(Failure::Usage(format!("--field {name}: it has one value only")));
+                return Err(Failure::Usage(format!("--field {name}: given more than once")));
             }
         }
         if !labels.labels.is_empty() {

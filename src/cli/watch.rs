@@ -1,5 +1,5 @@
-//! `--watch`: the same answer again and again, until Ctrl-C or until nobody reads. On a terminal
-//! each takes the place of the one before it, elsewhere each follows it. Next: `output.rs`.
+//! `--watch`: repeats a read until Ctrl-C or until standard output closes. A terminal is redrawn in
+//! place; other outputs are appended to.
 
 use std::time::Duration;
 
@@ -13,19 +13,19 @@ use super::mutation;
 use super::output::{Reader, Screen, escape, print, print_raw, printable};
 use crate::exit::Failure;
 
-/// The shortest time between two looks.
+/// The shortest polling interval.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// Flag of every command whose answer changes by itself.
+/// The `--watch` flag.
 #[derive(Debug, Default, Args)]
 pub(super) struct Watch {
-    /// Ask again every INTERVAL, until Ctrl-C; every 2s when none is given
+    /// Refresh every INTERVAL (2s if omitted) until Ctrl-C
     #[arg(long, value_name = "INTERVAL", num_args = 0..=1, default_missing_value = "2s")]
     #[arg(value_parser = interval)]
     watch: Option<Duration>,
 }
 
-/// Parses a time between two looks.
+/// Parses a polling interval.
 pub(super) fn interval(text: &str) -> Result<Duration, String> {
     let interval = mutation::duration(text)?;
     match interval >= INTERVAL_MIN {
@@ -35,7 +35,7 @@ pub(super) fn interval(text: &str) -> Result<Duration, String> {
 }
 
 impl Watch {
-    /// Prints the text that `look` makes, as often as is asked for.
+    /// Prints the text that `fetch` returns, once or repeatedly.
     pub(super) async fn show(
         &self,
         client: &mut Client,
@@ -44,7 +44,7 @@ impl Watch {
         let Some(interval) = self.watch else {
             return print(&look(client).await?);
         };
-        // Only a read can be cut short by the signal: what is printed is printed whole.
+        // Printing has no await point, so the signal can only interrupt a read.
         tokio::select! {
             ended = repeat(client, interval, look) => ended,
             signal = tokio::signal::ctrl_c() => {
@@ -71,7 +71,7 @@ async fn repeat(
                     return Ok(());
                 }
             }
-            // That is when somebody wants to go on watching.
+            // Keep watching through an election.
             Err(Failure::NoLeader(reason)) => eprintln!("holdfast: {}", escape::line(reason)),
             Err(failure) => return Err(failure),
         }
@@ -79,7 +79,8 @@ async fn repeat(
     }
 }
 
-/// The text in the place of what the screen shows. Lines that find no room there are left out.
+/// Returns the terminal output that replaces the screen with `text`, dropping lines that do not
+/// fit.
 fn redrawn(text: &str, screen: Screen) -> String {
     let mut drawn = MoveTo(0, 0).to_string();
     // The last line is for the cursor.

@@ -1,5 +1,4 @@
-//! Which processes a new local cluster has: ports, directories, arguments. Starts nothing.
-//! Next: `ready.rs`.
+//! Computes the ports, directories and arguments of a new local cluster.
 
 use std::path::Path;
 
@@ -9,7 +8,7 @@ use super::Flags;
 use crate::exit::Failure;
 use crate::{AGENT, MASTER};
 
-/// What each agent offers: named, so that a drill runs the same everywhere.
+/// Each agent's resources; fixed, so that drills behave the same on every machine.
 pub(super) const RESOURCES_DEFAULT: &str = "cpus:4;mem:4096;disk:20480;ports:[31000-32000]";
 
 const HOST: &str = "127.0.0.1";
@@ -93,7 +92,7 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
     Ok(layout)
 }
 
-/// Own flags first; a further flag of the same name replaces the own one.
+/// Merges default and extra flags; an extra flag replaces the default of the same name.
 fn arguments(own: &[(&str, String)], further: &[String]) -> Vec<String> {
     let further: Vec<String> = further
         .iter()

@@ -1,5 +1,5 @@
-//! What still runs for an agent that is no more: its supervisors outlive it, and only an agent can
-//! end them in order. It is started once more for just that. Next: `layout.rs`.
+//! Stops the tasks of dead agents. Supervisors outlive their agent and only an agent can stop them
+//! cleanly, so it is restarted once with `--recover=cleanup`.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -12,12 +12,12 @@ use tokio::time::timeout;
 
 use crate::exit::Failure;
 
-/// Makes an agent end what runs for it, and then itself.
+/// Makes an agent kill its tasks and exit.
 const CLEANUP: &str = "--recover=cleanup";
-/// How long that may take: tasks get their time to end.
+/// Timeout of the cleanup, including the tasks' grace periods.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Ends what runs for agents that do not run themselves.
+/// Kills the tasks of all agents that are not running.
 pub(super) async fn end(cluster: &Cluster) -> Result<(), Failure> {
     for (number, agent) in cluster.layout().agents.iter().enumerate() {
         let member = Member::Agent(number);
@@ -35,7 +35,7 @@ pub(super) async fn end(cluster: &Cluster) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether a supervisor of this agent is there: each works in the directory of its run.
+/// Returns whether a supervisor of this agent is running, judging by working directories.
 fn has_supervisor(work_dir: &Path) -> bool {
     let Ok(runs) = work_dir.join("meta/runs").canonicalize() else { return false };
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -54,9 +54,9 @@ async fn clean_up(argv: &[String], log: &Path) -> Result<(), String> {
     let mut child = command.kill_on_drop(true).spawn().map_err(text)?;
     match timeout(PATIENCE, child.wait()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(format!("the agent that should end them ended with {status}")),
+        Ok(Ok(status)) => Err(format!("the cleanup agent exited with {status}")),
         Ok(Err(error)) => Err(text(error)),
-        Err(_) => Err(format!("not ended within {PATIENCE:?}")),
+        Err(_) => Err(format!("cleanup did not finish within {PATIENCE:?}")),
     }
 }
 

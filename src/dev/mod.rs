@@ -1,7 +1,8 @@
-//! `holdfast dev`: a local cluster of real processes of this very program, described in
-//! `cluster.json`. Lays it out, starts what does not run, waits until it serves, and stops it.
-//! What a process does is not its business. Next: `dev/layout.rs`, `dev/ready.rs`,
-//! `dev/leftovers.rs`.
+//! `holdfast dev`: runs a local cluster of real processes, described in `cluster.json`.
+//!
+//! - `layout.rs`: ports, directories and arguments of a new cluster
+//! - `ready.rs`: waits until the cluster serves requests
+//! - `leftovers.rs`: stops the tasks of dead agents
 
 use std::fs::{self, File, TryLockError};
 use std::net::TcpListener;
@@ -42,7 +43,7 @@ const STOP: Process = Process {
     example: "--dir ./holdfast-dev",
 };
 
-/// `holdfast dev` with all that belongs to it.
+/// Builds the definition of `holdfast dev` and its subcommand.
 pub(crate) fn command() -> Command {
     DEV.command::<Flags>().subcommand(STOP.command::<StopFlags>())
 }
@@ -59,20 +60,20 @@ struct Flags {
     /// Directory of the cluster: its data, its logs and cluster.json
     #[arg(long, value_name = "DIR", default_value = DIR_DEFAULT)]
     dir: PathBuf,
-    /// First port [default: 5050]: masters from PORT, their peers from PORT+1000, leader detection
-    /// by zk:// from PORT+2000, agents from PORT+11
+    /// First port [default: 5050]. Masters use PORT and up, peers PORT+1000, zk:// leader detection
+    /// PORT+2000, agents PORT+11
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=63000))]
     port: Option<u16>,
     /// Resources of each agent
     #[arg(long, value_name = "TEXT", default_value = layout::RESOURCES_DEFAULT)]
     agent_resources: String,
-    /// A further flag for each master; may be repeated
+    /// Extra flag for each master; may be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     master_flag: Vec<String>,
-    /// A further flag for each agent; may be repeated
+    /// Extra flag for each agent; may be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     agent_flag: Vec<String>,
-    /// Return as soon as the cluster serves; `holdfast dev stop` ends it
+    /// Return once the cluster is ready; stop it with `holdfast dev stop`
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     detach: bool,
@@ -98,7 +99,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     }
     let (flags, _) = DEV.parse::<Flags>(argv)?;
     let dir = std::path::absolute(&flags.dir).map_err(|error| refused(&error))?;
-    // Asked for before anything runs: a signal that comes early must not leave processes behind.
+    // Install handlers first, so that an early signal leaves no processes behind.
     let mut interrupts = Interrupts::new().map_err(|error| refused(&error))?;
     let start = start(&dir, &flags);
     let cluster = tokio::select! {
@@ -113,12 +114,12 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     }
     cli::print("Ctrl-C stops the cluster.\n")?;
     interrupts.next().await;
-    // A drill may have started processes anew: the file knows their pids, this value does not.
+    // A drill may have restarted processes, so reload their pids from the file.
     drop(cluster);
     stop_all(&dir, false).await
 }
 
-/// Starts what does not run, waits until all serve, prints what runs where.
+/// Starts the processes that are not running, waits until they are ready, and lists them.
 async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
     fs::create_dir_all(dir)
         .map_err(|error| Failure::Refused(format!("dev: {}: {error}", dir.display())))?;
@@ -128,14 +129,14 @@ async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
         true => resume(dir, flags)?,
         false => Cluster::new(dir.to_owned(), layout::layout(dir, flags)?),
     };
-    // What was killed a moment ago is neither left alone nor started beside its remains.
+    // Wait for recently killed processes to exit, or they would count as running.
     let ended = async || match cluster.members().find(|member| cluster.is_ending(*member)) {
         Some(member) => Err(format!("{} is still ending", cluster.name(member))),
         None => Ok(()),
     };
     until("killed processes are gone", PORT_PATIENCE, ended).await.map_err(|e| refused(&e))?;
     let dead: Vec<Member> = cluster.members().filter(|member| !cluster.is_alive(*member)).collect();
-    // A process that was killed a moment ago may still be giving its ports back.
+    // A recently killed process may not have released its ports yet.
     let patience = if is_resumed { PORT_PATIENCE } else { Duration::ZERO };
     for member in &dead {
         for address in cluster.listens(*member) {
@@ -143,7 +144,7 @@ async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
             let is_free = until(address, patience, bind).await.is_ok();
             if !is_free {
                 let name = cluster.name(*member);
-                let text = format!("dev: {address}, wanted for {name}, is already in use");
+                let text = format!("dev: {address}, needed by {name}, is already in use");
                 return Err(Failure::Refused(text));
             }
         }
@@ -160,14 +161,14 @@ async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
             Ok(cluster)
         }
         Err(failure) => {
-            // What ran before this call keeps running; what it started does not stay half up.
+            // Stop only the processes that this call started.
             cluster.stop_members(&dead).await.map_err(|error| refused(&error))?;
             Err(failure)
         }
     }
 }
 
-/// The cluster that `dir` already holds. Its own layout counts, whatever the flags say now.
+/// Opens the existing cluster in `dir`; fails if the flags contradict its layout.
 fn resume(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
     let mut cluster = Cluster::open(dir).map_err(|error| refused(&error))?;
     let layout = cluster.layout();
@@ -198,8 +199,7 @@ async fn stop(flags: &StopFlags) -> Result<(), Failure> {
     stop_all(&dir, flags.keep_tasks).await
 }
 
-/// Ends everything of the cluster. An agent that is asked to end in order ends its tasks; one
-/// that is only ended leaves them running for its return.
+/// Stops the cluster. An agent kills its tasks on SIGUSR1 and leaves them running on SIGTERM.
 async fn stop_all(dir: &Path, keep_tasks: bool) -> Result<(), Failure> {
     let cluster = Cluster::open(dir).map_err(|error| refused(&error))?;
     let (agents, masters): (Vec<Member>, Vec<Member>) =

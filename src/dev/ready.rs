@@ -1,4 +1,4 @@
-//! Waits until a started cluster serves, and says what runs where. Uses the public API only.
+//! Waits through the public API until a new cluster is ready, and lists its processes.
 
 use std::fs;
 use std::path::Path;
@@ -12,25 +12,25 @@ use super::refused;
 use crate::cli::output::table;
 use crate::exit::Failure;
 
-/// How long a start may take: elections and registrations are a matter of a second or two.
+/// Startup timeout; elections and registrations usually take a second or two.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A cluster that serves.
 pub(super) struct Ready {
-    /// Place of the leader in the list of masters.
+    /// Index of the leader in the list of masters.
     leader: usize,
     /// The leader's `/slaves`.
     slaves: Value,
 }
 
-/// What a look at the cluster may find.
+/// The result of polling the cluster.
 enum Seen {
     Ready(Ready),
     Dead(Member),
 }
 
-/// Waits until a leader serves and every agent is registered. One of the `started` processes
-/// that ends meanwhile is a failure at once, with its last words.
+/// Waits for a leader and for all agents to register. Fails at once, with the last log line, if a
+/// process in `started` exits.
 pub(super) async fn wait(cluster: &Cluster, started: &[Member]) -> Result<Ready, Failure> {
     let client = match cluster.members().next() {
         Some(first @ Member::Master(_)) => Client::of_master(cluster.argv(first)),

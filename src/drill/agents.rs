@@ -1,4 +1,4 @@
-//! The drills on agents: their names, their flags, one call each into crate `chaos`.
+//! The command-line definitions of the drills on agents.
 
 use std::path::PathBuf;
 
@@ -18,15 +18,15 @@ struct Flags {
     /// Directory of a running `holdfast dev` cluster
     #[arg(long, value_name = "DIR", default_value = "./holdfast-dev")]
     dir: PathBuf,
-    /// How many rounds
+    /// Number of rounds
     #[arg(long, value_name = "N", default_value = "5")]
     rounds: u32,
-    /// Seed of the drill's choices [default: drawn]
+    /// Random seed [default: random]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
 }
 
-/// Their definitions.
+/// Builds the definitions of these drills.
 pub(super) fn commands() -> [Command; OnAgents::ALL.len()] {
     OnAgents::ALL.map(|drill| drill.process().command::<Flags>())
 }
@@ -78,27 +78,26 @@ impl OnAgents {
     const fn about(self) -> &'static str {
         match self {
             Self::AgentKill => {
-                "Kills an agent while orders are on their way to it, and checks that each is \
-                 carried out whole or not at all"
+                "Kills an agent with orders in flight, and checks that each is applied atomically"
             }
             Self::AgentReboot => {
-                "Kills an agent with its tasks, starts it in another boot, and checks that it \
+                "Kills an agent with its tasks, simulates a reboot, and checks that it \
                  comes back under its id with all its volumes"
             }
             Self::AgentPartition => {
-                "Stops an agent or cuts it off, for less and for more than its masters wait, and \
-                 checks that it comes back with everything, once"
+                "Pauses or partitions an agent, for less and for more than the ping timeout, and \
+                 checks that it returns with nothing lost or duplicated"
             }
             Self::StaleCheckpoint => {
-                "Puts an older checkpoint under an agent, and checks that this is seen, that no \
+                "Restores an old checkpoint on an agent, and checks that this is detected, that no \
                  data is removed, and that the remedies work"
             }
             Self::MastersWiped => {
-                "Empties or sets back the directories of all masters, and checks that agents \
-                 refuse and keep all data until the right ones are back"
+                "Wipes or rolls back all masters' directories, and checks that agents reject them \
+                 and keep their data until the directories are restored"
             }
             Self::DiskFull => {
-                "Fills the disk of an agent, of the leader, of a follower, and checks that \
+                "Fills the disk of an agent, the leader or a follower, and checks that \
                  nothing acknowledged is lost"
             }
         }

@@ -1,5 +1,5 @@
-//! `holdfast drill list` and `holdfast drill run`: several drills one after the other, on a cluster
-//! of their own if there is none, and one report of all.
+//! `holdfast drill list` and `holdfast drill run`: runs several drills in sequence, starting a
+//! cluster if needed, and writes one report.
 
 use std::convert::Infallible;
 use std::fs;
@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use chaos::catalog::{Drill, Plan, Result as Came};
+use chaos::catalog::{Drill, Plan, Result as DrillResult};
 use chaos::client::Client;
 use chaos::client::monitor::Monitor;
 use chaos::cluster::{Cluster, Member};
@@ -23,17 +23,17 @@ use crate::flags::Process;
 use crate::progress::Progress;
 use crate::signals::Interrupts;
 
-/// How long the monitor waits for a master.
+/// Timeout of the monitor's requests.
 const LOOK_TIME: Duration = Duration::from_millis(500);
 
-/// First ports that a cluster of its own may have, and what it takes beside each.
+/// Candidate base ports for a new cluster, and the offsets that it uses from the base.
 const PORTS: [u16; 6] = [5050, 9050, 13_050, 17_050, 21_050, 25_050];
 const OFFSETS: [u16; 12] = [0, 1, 2, 11, 12, 13, 1000, 1001, 1002, 2000, 2001, 2002];
 
 const RUN: Process = Process {
     name: "drill run",
-    about: "Runs drills one after the other and checks every answer. The time is shared; `all` \
-            leaves out quiet-leader and large-state, which judge the machine too",
+    about: "Runs drills in sequence and checks every response. The drills share the time; `all` \
+         omits quiet-leader and large-state, whose results depend on the machine",
     example: "storm partitions --minutes 5",
 };
 
@@ -48,17 +48,17 @@ struct Flags {
     /// Names of drills, or `all`
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-    /// How long all of them take together, about
+    /// Approximate total duration in minutes
     #[arg(long, value_name = "M", default_value = "5", value_parser = minutes)]
     minutes: Duration,
-    /// Seed of all choices [default: drawn]
+    /// Random seed [default: random]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
-    /// Directory of a `holdfast dev` cluster; one with three masters and three agents is started
-    /// there if none runs, and stopped in the end
+    /// Directory of a `holdfast dev` cluster; if none is running, one with three masters and three
+    /// agents is started there and stopped afterwards
     #[arg(long, value_name = "DIR", default_value = "./holdfast-dev")]
     dir: PathBuf,
-    /// Write a report with a picture of the run
+    /// Write an HTML report with a timeline of the run
     #[arg(long, value_name = "FILE.html")]
     report: Option<PathBuf>,
 }
@@ -98,15 +98,13 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     end(&run)
 }
 
-/// The first signal calls the run off; after the second nobody waits for its end.
+/// Cancels the run on the first signal, and aborts it on the second.
 async fn heed(mut interrupts: Interrupts, record: &Record) -> Result<Infallible, Failure> {
     interrupts.next().await;
     record.call_off();
-    tracing::info!(
-        "the round is brought to its end and the cluster put in order; Ctrl-C skips that"
-    );
+    tracing::info!("finishing the round and repairing the cluster; press Ctrl-C again to skip");
     interrupts.next().await;
-    Err(refused(&"interrupted twice: what was broken may still be; see: holdfast dev stop"))
+    Err(refused(&"interrupted twice: faults may still be active; see: holdfast dev stop"))
 }
 
 fn chosen(names: &[String]) -> Result<Vec<Drill>, Failure> {
@@ -120,7 +118,7 @@ fn chosen(names: &[String]) -> Result<Vec<Drill>, Failure> {
     names.iter().map(find).collect()
 }
 
-/// Starts a cluster, unless one runs in `dir` as a whole; says whether it did.
+/// Starts the cluster in `dir` unless it is fully running; returns whether it did.
 async fn start(dir: &Path) -> Result<bool, Failure> {
     let mut argv = vec!["--detach".to_owned(), format!("--dir={}", dir.display())];
     if let Ok(cluster) = Cluster::open(dir) {
@@ -131,7 +129,7 @@ async fn start(dir: &Path) -> Result<bool, Failure> {
         dev::run(&argv).await?;
         return Ok(true);
     }
-    // Masters that soon give an agent up, so that a drill need not wait for it.
+    // Use short agent timeouts, so that drills need not wait long.
     argv.extend(
         [
             "--agents=3",
@@ -143,7 +141,7 @@ async fn start(dir: &Path) -> Result<bool, Failure> {
     );
     let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     let are_free = |first: &u16| OFFSETS.iter().all(|offset| is_free(first + offset));
-    // Where all are taken, `dev` says by whom.
+    // If all are taken, `dev` reports the conflict.
     argv.push(format!("--port={}", PORTS.into_iter().find(are_free).unwrap_or(PORTS[0])));
     dev::run(&argv).await?;
     Ok(true)
@@ -166,10 +164,10 @@ async fn all(flags: &Flags, drills: &[Drill], dir: &Path, record: &Record) -> Re
         let plan = Plan { dir: dir.to_owned(), seed, time, record: record.clone() };
         cli::print(&format!("{}: about {} s\n", drill.name(), time.as_secs()))?;
         let from = record.now();
-        let progress = Progress::begin(format!("{} runs", drill.name()));
-        let came = drill.run(&plan).await.unwrap_or_else(|error| Came {
-            violations: vec![format!("it did not begin: {error:#}")],
-            ..Came::default()
+        let progress = Progress::begin(format!("running {}", drill.name()));
+        let came = drill.run(&plan).await.unwrap_or_else(|error| DrillResult {
+            violations: vec![format!("the drill could not start: {error:#}")],
+            ..DrillResult::default()
         });
         drop(progress);
         let part = part(*drill, came, Span { from, until: record.now() }, &plan);
@@ -177,7 +175,7 @@ async fn all(flags: &Flags, drills: &[Drill], dir: &Path, record: &Record) -> Re
         let is_broken = !part.violations.is_empty();
         parts.push(part);
         if is_broken {
-            // The cluster may not be whole any more; what follows would say so again and again.
+            // The cluster may be damaged, so later drills would only repeat the violation.
             break;
         }
     }
@@ -194,7 +192,7 @@ async fn all(flags: &Flags, drills: &[Drill], dir: &Path, record: &Record) -> Re
     })
 }
 
-fn part(drill: Drill, came: Came, span: Span, plan: &Plan) -> Part {
+fn part(drill: Drill, came: DrillResult, span: Span, plan: &Plan) -> Part {
     let minutes = plan.time.as_secs_f64() / 60.0;
     let again =
         format!("holdfast drill run {} --minutes {minutes:.1} --seed {}", drill.name(), plan.seed);
@@ -210,7 +208,7 @@ fn part(drill: Drill, came: Came, span: Span, plan: &Plan) -> Part {
     }
 }
 
-/// What is printed of a drill that has ended.
+/// Formats the result of one drill.
 fn line(part: &Part) -> String {
     let mut text = format!(
         "  {} rounds, {} operations checked in {:.0} s, {} violations\n",
@@ -228,7 +226,7 @@ fn line(part: &Part) -> String {
     text
 }
 
-/// Prints the sum; a violation is a failure.
+/// Prints the totals; fails if there was a violation.
 fn end(run: &Run) -> Result<(), Failure> {
     let violations = run.violations();
     let operations = run.operations();
@@ -238,7 +236,7 @@ fn end(run: &Run) -> Result<(), Failure> {
         None if run.notes.is_called_off => Err(refused(&"interrupted")),
         None => Ok(()),
         Some(first) => Err(Failure::Refused(format!(
-            "drill run: {} violations; the first: {first}; again: {}",
+            "drill run: {} violations; the first: {first}; to reproduce: {}",
             violations.len(),
             run.command
         ))),
@@ -246,7 +244,7 @@ fn end(run: &Run) -> Result<(), Failure> {
 }
 
 fn minutes(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("'{text}' is no number of minutes");
+    let wrong = || format!("'{text}' is not a positive number of minutes");
     let minutes: f64 = text.parse().map_err(|_| wrong())?;
     let time = Duration::try_from_secs_f64(minutes * 60.0).map_err(|_| wrong())?;
     if time.is_zero() { Err(wrong()) } else { Ok(time) }

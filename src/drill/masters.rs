@@ -1,5 +1,4 @@
-//! The drills on masters that are replaced, or only disturbed: their flags, one call each into
-//! crate `chaos`.
+//! The command-line definitions of the `replace-members` and `quiet-leader` drills.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,12 +19,11 @@ const REPLACE: Process = Process {
 
 const QUIET: Process = Process {
     name: "drill quiet-leader",
-    about: "Keeps the machine busy beside a cluster in use, and counts the elections that nobody \
-            needed",
+    about: "Saturates the CPU next to a cluster under load, and counts spurious elections",
     example: "--for 30mins",
 };
 
-/// Their definitions.
+/// Builds the definitions of these drills.
 pub(super) fn commands() -> [Command; 2] {
     [REPLACE.command::<Replace>(), QUIET.command::<Quiet>()]
 }
@@ -36,10 +34,10 @@ struct Replace {
     /// Directory of a running `holdfast dev` cluster of three masters
     #[arg(long, value_name = "DIR", default_value = "./holdfast-dev")]
     dir: PathBuf,
-    /// How often all masters are replaced
+    /// Number of times to replace all masters
     #[arg(long, value_name = "N", default_value = "1")]
     rounds: u32,
-    /// Seed of the drill's choices [default: drawn]
+    /// Random seed [default: random]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
 }
@@ -50,10 +48,10 @@ struct Quiet {
     /// Directory of a running `holdfast dev` cluster
     #[arg(long, value_name = "DIR", default_value = "./holdfast-dev")]
     dir: PathBuf,
-    /// How long
+    /// Duration of the drill
     #[arg(long = "for", value_name = "DURATION", default_value = "10mins", value_parser = duration)]
     time: Duration,
-    /// Threads that compute without a pause
+    /// Number of busy-looping threads
     #[arg(long, value_name = "N", default_value = "2")]
     hogs: u32,
 }

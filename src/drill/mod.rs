@@ -1,4 +1,7 @@
-//! `holdfast drill NAME`: parses the flags, runs the black box of crate `chaos`, prints its table.
+//! `holdfast drill`: parses flags, runs a drill of the `chaos` crate and prints its report.
+//!
+//! - `campaign.rs`: `drill list` and `drill run`
+//! - `agents.rs`, `masters.rs`: single drills on agents and on masters
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -27,10 +30,10 @@ struct LeaderKill {
     /// Directory of a running `holdfast dev` cluster
     #[arg(long, value_name = "DIR", default_value = "./holdfast-dev")]
     dir: PathBuf,
-    /// How many leaders to kill
+    /// Number of leaders to kill
     #[arg(long, value_name = "N", default_value = "5")]
     rounds: u32,
-    /// Seed of the drill's choices [default: drawn]
+    /// Random seed [default: random]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
 }
@@ -41,26 +44,26 @@ struct FrameworkFailover {
     /// Directory of a running `holdfast dev` cluster
     #[arg(long, value_name = "DIR", default_value = "./holdfast-dev")]
     dir: PathBuf,
-    /// How many leaders to kill
+    /// Number of leaders to kill
     #[arg(long, value_name = "N", default_value = "5")]
     rounds: u32,
-    /// How many tasks run in the end, at least one a round
+    /// Total number of tasks to launch, at least one per round
     #[arg(long, value_name = "N", default_value = "50")]
     tasks: u32,
-    /// Seed of the drill's choices [default: drawn]
+    /// Random seed [default: random]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
 }
 
 const DRILL: Process = Process {
     name: "drill",
-    about: "Breaks a local cluster on purpose and checks that nothing acknowledged is lost",
+    about: "Injects faults into a local cluster and checks that no acknowledged write is lost",
     example: "run all --minutes 20 --report drills.html",
 };
 
-/// What `holdfast drill --help` says before the names of the drills.
+/// The text of `holdfast drill --help` before the list of drills.
 const USAGE: &str = "\
-Breaks a local cluster on purpose and checks that nothing acknowledged is lost
+Injects faults into a local cluster and checks that no acknowledged write is lost
 
 Usage: holdfast drill list
        holdfast drill run <DRILL>...|all [--minutes M] [--seed S] [--report FILE.html]
@@ -68,12 +71,12 @@ Usage: holdfast drill list
 
 Example: holdfast drill run all --minutes 20 --report drills.html
 
-Drills, how long a round takes, and what breaks:
+Drills, with the duration of a round and the injected fault:
 ";
 
 const LIST: Process = Process {
     name: "drill list",
-    about: "Names all drills, how long a round takes, and what breaks",
+    about: "Lists all drills, with the duration of a round and the injected fault",
     example: "",
 };
 
@@ -85,12 +88,12 @@ const LEADER_KILL: Process = Process {
 
 const FRAMEWORK_FAILOVER: Process = Process {
     name: "drill framework-failover",
-    about: "Kills the leader under a framework with tasks on volumes, and checks that none is \
+    about: "Kills the leader under a framework with tasks on volumes, and checks that no task is \
             lost or started twice",
     example: "--rounds 3 --tasks 10",
 };
 
-/// `holdfast drill` with all that belongs to it.
+/// Builds the definition of `holdfast drill` and its subcommands.
 pub(crate) fn command() -> Command {
     DRILL
         .group()
@@ -106,7 +109,9 @@ pub(crate) fn command() -> Command {
 /// Runs the drill that `argv` names.
 pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
     let Some((name, flags)) = argv.split_first() else {
-        return Err(Failure::Usage("drill: name one; see: holdfast drill list".to_owned()));
+        return Err(Failure::Usage(
+            "drill: expected a drill name; see: holdfast drill list".to_owned(),
+        ));
     };
     match name.as_str() {
         "list" => LIST.parse::<List>(flags).and_then(|_| cli::print(&campaign::list())),
@@ -119,7 +124,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         other => match (OnAgents::parse(other), Drill::parse(other)) {
             (Some(drill), _) => drill.run(flags).await,
             (None, Some(_)) => Err(Failure::Usage(format!(
-                "drill: '{other}' runs for a time: holdfast drill run {other}"
+                "drill: '{other}' runs by duration; use: holdfast drill run {other}"
             ))),
             (None, None) => Err(Failure::Usage(format!(
                 "drill: there is no drill '{other}'; see: holdfast drill list"

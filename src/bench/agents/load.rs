@@ -1,5 +1,5 @@
-//! What an operator does to the emulated agents: reservations by transactions, and calls through a
-//! change of leader. Next: `tasks.rs`.
+//! The operator load on the emulated agents: bulk reservations, and steady calls through a
+//! failover.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,21 +16,21 @@ use crate::bench::calls::{ROLE, Reservation, Verb};
 /// Operations in one transaction, below the limit of the masters.
 const OPERATIONS: usize = 500;
 
-/// Numbers of the keys of this process's calls.
+/// Counter for idempotency keys.
 static KEYS: AtomicU64 = AtomicU64::new(0);
 
 /// Transactions in flight.
 const IN_FLIGHT: usize = 8;
 
-/// Without an answer or an event for so long the cluster counts as stuck.
+/// Time without a response or event after which the cluster counts as stuck.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// A reservation under a label of its own.
+/// Builds a reservation with its own label.
 fn labelled(agent_id: &str, label: String) -> Reservation {
     Reservation { agent_id: agent_id.to_owned(), label: Some(label), principal: Some(ROLE.into()) }
 }
 
-/// Reserves on every agent once for each of these numbers, which is its label.
+/// Makes one reservation per number on every agent, labelled with that number.
 pub(crate) async fn reservations(
     client: &Client,
     masters: &[String],
@@ -66,8 +66,8 @@ pub(crate) fn joined(ended: Option<Ended>) -> Result<(), String> {
     ended.map_or(Ok(()), |ended| ended.map_err(|error| error.to_string())?)
 }
 
-/// Makes a call at whoever leads, under a key, until there is an answer: a busy cluster may be
-/// without a leader for a while, and a leader may die with the call. Gives who answered.
+/// Retries a call with an idempotency key until a leader accepts it, since a busy cluster may lose
+/// its leader. Returns the address that answered.
 async fn commit(
     client: &Client,
     (masters, first): (&[String], &str),
@@ -97,24 +97,24 @@ async fn commit(
     Ok(target)
 }
 
-/// Time between two calls of an operator during a storm, whatever became of those before.
+/// Interval between calls during a failover, regardless of earlier responses.
 const CALL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Calls of an operator that nobody has answered, at most.
+/// Maximum number of calls in flight.
 const CALLS_OPEN_MAX: usize = 1_000;
 
-/// When a call began, and how long it took.
+/// A call's start time and latency.
 type Call = (Duration, Duration);
 
-/// An operator who goes on through a change of leader.
+/// Open-loop operator calls that continue through a failover.
 pub(crate) struct Storm {
     calls: tokio::task::JoinHandle<Result<Vec<Call>, String>>,
     stop: watch::Sender<bool>,
 }
 
 impl Storm {
-    /// Begins to reserve on one agent after the other: on a thread and on connections of its own,
-    /// or its calls would wait behind the emulated agents of this process.
+    /// Starts reserving across the agents. It uses its own thread and connections, so that calls do
+    /// not queue behind the emulated agents.
     pub(crate) fn start(client: &Client, masters: &[String], ids: &[String]) -> Self {
         let (stop, stopped) = watch::channel(false);
         let (client, masters, ids) = (client.within(SILENCE_MAX), masters.to_vec(), ids.to_vec());
@@ -127,7 +127,7 @@ impl Storm {
         Self { calls, stop }
     }
 
-    /// Ends it; every call that was made, with its time from the beginning.
+    /// Stops the load and returns all calls, with start times relative to its start.
     pub(crate) async fn end(self) -> Result<Vec<Call>, String> {
         self.stop.send_replace(true);
         self.calls.await.map_err(|error| error.to_string())?
@@ -146,7 +146,7 @@ async fn reserve_on(
     let mut number = 0;
     let mut done = Vec::new();
     let leader = watch::Sender::new(masters[0].clone());
-    // Also ends when the bench has failed and nobody is left to say so.
+    // Also stops if the benchmark has failed and dropped the sender.
     while matches!(stopped.has_changed(), Ok(false)) {
         ticks.tick().await;
         while let Some(call) = calls.try_join_next() {

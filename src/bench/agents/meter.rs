@@ -1,12 +1,11 @@
-//! What a step of a bench costs a process of this machine, in memory and processor time. Must not
-//! know the step. Next: `processor.rs`.
+//! Measures the memory and CPU time that a benchmark step costs a local process.
 
 use std::time::Duration;
 
 use crate::bench::cpu_time;
 use crate::huge_pages;
 
-/// A process as it was before a step.
+/// A process's usage before a step.
 pub(crate) struct Meter {
     pid: u32,
     /// Its resident memory.
@@ -21,13 +20,13 @@ impl Meter {
         Ok(Self { pid, kibibytes, spent })
     }
 
-    /// KiB of memory, and processor time, that it has taken since.
+    /// Returns the memory growth in KiB and the CPU time since the start.
     pub(crate) fn read(&self) -> Result<(u64, Duration), String> {
         let now = Self::start(self.pid)?;
         Ok((now.kibibytes.saturating_sub(self.kibibytes), now.spent.saturating_sub(self.spent)))
     }
 
-    /// The same for each of so many things, in words; none when there were none.
+    /// Formats the cost per item, or returns `None` if `count` is zero.
     pub(super) fn for_each(&self, count: usize, noun: &str) -> Result<Option<String>, String> {
         let (grown, spent) = self.read()?;
         Ok((grown * 1024).checked_div(count as u64).map(|bytes| {

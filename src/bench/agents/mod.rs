@@ -1,7 +1,12 @@
-//! `holdfast bench agents`: many emulated agents on a local cluster. Measures how fast they
-//! register, what the leader needs for them, their reservations and their tasks, how fast it tells
-//! of them, and how fast all come back after a change of leader while an operator goes on. Next:
-//! `agents/reads.rs`, `swarm.rs`.
+//! `holdfast bench agents`: runs many emulated agents against a local cluster. It measures
+//! registration time, the leader's memory and CPU cost per agent, reservation and task, reads of
+//! the whole state, and recovery from a failover under load.
+//!
+//! - `swarm.rs`: the emulated agents
+//! - `load.rs`: operator calls
+//! - `tasks.rs`, `offers.rs`: frameworks that launch tasks and decline offers
+//! - `reads.rs`: reads of the whole state
+//! - `meter.rs`: memory and CPU measurement
 
 pub(super) mod load;
 mod meter;
@@ -26,31 +31,30 @@ use crate::exit::Failure;
 use crate::flags::Process;
 use crate::{cli, fd_limit, huge_pages};
 
-/// How often agents have registered, by kind.
+/// The metric that counts agent registrations by kind.
 const REGISTRATIONS: &str = "master_agent_registrations_total";
 
-/// Of all open files, the part that are no connections of agents: logs, peers, clients, and
-/// connections that begin while others end.
+/// One in this many descriptors is kept for logs, peers, clients and reconnects.
 const FILES_APART: u64 = 5;
 
-/// Agents on one connection, where each cannot have its own. While they look for the leader they
-/// hold one to each master, so that as many as the system allows would be too many.
+/// Agents per connection when descriptors are short. It is generous because agents connect to every
+/// master while they look for the leader.
 const SHARING: u32 = 100;
 
-/// How often each agent is offered to frameworks that decline.
+/// Number of times that each agent is offered to the declining frameworks.
 const CYCLES: usize = 5;
 
-/// How long any state may take to come about.
+/// Timeout of each wait.
 const DEADLINE: Duration = Duration::from_secs(600);
 
 const BENCH: Process = Process {
     name: "bench agents",
-    about: "Registers many emulated agents, gives them reservations and tasks, and changes the \
-            leader under them; the cluster knows these agents afterwards",
+    about: "Registers many emulated agents, gives them reservations and tasks, and forces a \
+         failover; the agents stay in the registry afterwards",
     example: "--count 2000",
 };
 
-/// Its definition.
+/// Builds the command's definition.
 pub(super) fn command() -> clap::Command {
     BENCH.command::<Flags>()
 }
@@ -58,7 +62,7 @@ pub(super) fn command() -> clap::Command {
 /// Flags of `holdfast bench agents`.
 #[derive(Debug, clap::Args)]
 struct Flags {
-    /// Directory of a running `holdfast dev` cluster; better one without other agents
+    /// Directory of a running `holdfast dev` cluster, preferably without other agents
     #[arg(long, value_name = "DIR", default_value = "./holdfast-dev")]
     dir: PathBuf,
     /// Number of emulated agents
@@ -70,14 +74,14 @@ struct Flags {
     /// Tasks on each agent
     #[arg(long, value_name = "N", default_value = "10")]
     tasks: u32,
-    /// Frameworks that are offered all agents some times, and decline
+    /// Number of frameworks that receive and decline offers
     #[arg(long, value_name = "N", default_value = "0")]
     frameworks: u32,
-    /// Connections that the agents share, one each by default; one for a hundred where the
-    /// system allows too few open files
+    /// Connections shared by the agents [default: one per agent, or one per 100 if the open file
+    /// limit is too low]
     #[arg(long, value_name = "N")]
     connections: Option<u32>,
-    /// Only registers the agents, says what an idle one costs, and ends after so many seconds
+    /// Only register the agents and measure their idle cost for this long
     #[arg(long, value_name = "SECONDS")]
     idle: Option<u32>,
 }
@@ -109,7 +113,7 @@ impl Bench {
         let cluster = Cluster::open(&dir).map_err(text)?;
         if let Some(dead) = cluster.members().find(|member| !cluster.is_alive(*member)) {
             return Err(format!(
-                "{} does not run; start it with: holdfast dev",
+                "{} is not running; start it with: holdfast dev",
                 cluster.name(dead)
             ));
         }
@@ -173,8 +177,8 @@ impl Bench {
         Ok(())
     }
 
-    /// Makes all reservations. The first half also fills what has a bound, such as the ended
-    /// operations and the caches, so that what one more costs is seen by the second.
+    /// Makes all reservations. Memory per reservation is measured on the second half, because the
+    /// first half also fills bounded structures such as caches and completed operations.
     async fn reserve(&self, leader: usize, ids: &[String]) -> Result<(), String> {
         let (begin, meter) = (Instant::now(), self.meter(leader)?);
         let (masters, half) = (self.cluster.masters(), self.reservations / 2);
@@ -196,14 +200,14 @@ impl Bench {
         self.tell_cost(leader, &meter, sum, "reservation")
     }
 
-    /// What an offer costs the leader, with its end.
+    /// Measures the leader's cost of one offer and its decline.
     async fn offer(&self, leader: usize) -> Result<(), String> {
         if self.frameworks == 0 {
             return Ok(());
         }
         let address = &self.cluster.masters()[leader];
         let mut frameworks = Decliners::subscribe(&self.client, address, self.frameworks).await?;
-        // The first offers went to who came first.
+        // Warm up: the first offers went to the frameworks that subscribed first.
         frameworks.decline(2 * self.count).await?;
         let meter = self.meter(leader)?;
         let offers = frameworks.decline(CYCLES * self.count).await?;
@@ -211,7 +215,7 @@ impl Bench {
         self.tell_cost(leader, &meter, offers, "offer")
     }
 
-    /// Kills the leader, and measures how all agents come back and an operator's calls meanwhile.
+    /// Kills the leader, and measures agent reregistration and operator latency meanwhile.
     async fn change_leader(
         &mut self,
         leader: usize,
@@ -246,7 +250,7 @@ impl Bench {
         if let Some((begun, _)) = calls.iter().max_by_key(|(_, took)| *took) {
             say(&format!("the slowest began {begun:.1?} after the kill"))?;
         }
-        // The leader publishes its counts from time to time.
+        // The leader publishes its metrics only periodically.
         let waited = wait::until("the leader has counted all agents", DEADLINE, async || {
             let is_wanted = |name: &str| name.starts_with(REGISTRATIONS);
             match usize::try_from(self.metric(&address, is_wanted).await?) {
@@ -266,14 +270,16 @@ impl Bench {
         self.cluster.start(Member::Master(leader)).map_err(text)
     }
 
-    /// Entries that a master has applied.
+    /// Returns a master's applied index.
     async fn applied(&self, master: usize) -> Result<u64, String> {
         let address = &self.cluster.masters()[master];
         let server = self.client.get(address, "/api/v1/server").await?;
-        server["applied"].as_u64().ok_or_else(|| format!("{address} names no entry: {server}"))
+        server["applied"]
+            .as_u64()
+            .ok_or_else(|| format!("{address} reports no applied index: {server}"))
     }
 
-    /// What the leader does for agents that want nothing.
+    /// Measures the leader's cost of idle agents.
     async fn rest(&self, leader: usize, idle: Duration) -> Result<(), String> {
         let (meter, begin) = (self.meter(leader)?, Instant::now());
         wait::some(idle).await;
@@ -310,7 +316,7 @@ impl Bench {
         waited.await.map_err(|error| format!("{error:#}"))
     }
 
-    /// Sum of the metrics whose names are wanted.
+    /// Sums the metrics whose names match.
     async fn metric(&self, address: &str, is_wanted: impl Fn(&str) -> bool) -> Result<u64, String> {
         let text = self.client.text(address, "/metrics").await?;
         let lines = text.lines().filter_map(|line| line.rsplit_once(' '));
@@ -318,12 +324,12 @@ impl Bench {
         Ok(wanted.filter_map(|(_, value)| value.parse::<u64>().ok()).sum())
     }
 
-    /// What a master holds in memory, in KiB.
+    /// Returns a master's resident memory in KiB.
     fn resident(&self, master: usize) -> Result<u64, String> {
         Ok(self.meter(master)?.kibibytes)
     }
 
-    /// What this process holds for each agent.
+    /// Returns this process's resident bytes per agent.
     fn emulator_bytes(&self) -> Result<u64, String> {
         let count = u64::try_from(self.count.max(1)).unwrap_or(u64::MAX);
         Ok(huge_pages::kibibytes("self", "VmRSS")? * 1024 / count)
@@ -345,8 +351,7 @@ impl Bench {
     }
 }
 
-/// As many connections as agents, or as this process and the masters may hold: they run under
-/// the same limit.
+/// Chooses the number of connections within the open file limit, which the masters share.
 fn connections(flags: &Flags) -> Result<usize, String> {
     let limit = fd_limit::raise_limit();
     let possible = u32::try_from(limit - limit / FILES_APART).unwrap_or(u32::MAX);
@@ -354,13 +359,13 @@ fn connections(flags: &Flags) -> Result<usize, String> {
     let wanted = flags.connections.unwrap_or(usual);
     if wanted == 0 || wanted > possible {
         return Err(format!(
-            "{wanted} connections: of {limit} open files, {possible} are possible"
+            "{wanted} connections: expected 1 to {possible}, given {limit} open files"
         ));
     }
     usize::try_from(wanted).map_err(|error| error.to_string())
 }
 
-/// The middle, the last of a hundred, and the worst.
+/// Formats the median, p99 and maximum.
 fn spread(sorted: &[Duration]) -> String {
     let at = |share: usize| sorted.get(sorted.len() * share / 100).or(sorted.last());
     let text = |time: Option<&Duration>| match time {

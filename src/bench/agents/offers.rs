@@ -1,5 +1,5 @@
-//! Frameworks that decline whatever they are offered and refuse nothing, so that each run of the
-//! allocator has all agents to share out among all of them. Next: `agents.rs`.
+//! Frameworks that decline every offer without a filter, so that each allocation run distributes
+//! all agents among all frameworks.
 
 use chaos::client::Client;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ pub(crate) struct Decliners {
 }
 
 impl Decliners {
-    /// So many at the leader, each in a role of its own.
+    /// Subscribes `count` frameworks at the leader, each in its own role.
     pub(crate) async fn subscribe(
         client: &Client,
         address: &str,
@@ -31,7 +31,7 @@ impl Decliners {
                     let event = tasks::next(&mut stream).await?;
                     let Some(offers) = event["offers"]["offers"].as_array() else { continue };
                     tell.send(offers.len()).await.map_err(|error| error.to_string())?;
-                    // One that is not answered is seen by what does not follow.
+                    // A lost call shows up as missing offers.
                     client
                         .schedule(&stream.address, &stream.stream_id, &decline(&id, offers))
                         .await;
@@ -41,14 +41,16 @@ impl Decliners {
         Ok(Self { frameworks, declined })
     }
 
-    /// Goes on for so many offers at least; gives how many they were.
+    /// Waits until at least `offers` offers were declined and returns the actual number.
     pub(super) async fn decline(&mut self, offers: usize) -> Result<usize, String> {
         let mut sum = 0;
         while sum < offers {
             tokio::select! {
                 Some(count) = self.declined.recv() => sum += count,
                 Some(ended) = self.frameworks.join_next() => load::joined(Some(ended))?,
-                () = chaos::client::wait::some(load::SILENCE_MAX) => return Err("no more offers".into()),
+                () = chaos::client::wait::some(load::SILENCE_MAX) => {
+                    return Err("no more offers".into());
+                }
             }
         }
         Ok(sum)

@@ -1,4 +1,4 @@
-//! The step of `holdfast bench agents` that reads the whole state. Next: `../swarm.rs`.
+//! The step of `holdfast bench agents` that reads the whole state.
 
 use std::time::{Duration, Instant};
 
@@ -7,17 +7,17 @@ use serde_json::json;
 
 use super::{Bench, DEADLINE, say, spread};
 
-/// How often the state is read in each form.
+/// Number of reads in each format.
 const READS: usize = 7;
 
-/// The masters are at rest when they take no more than half a processor for so long.
+/// The masters are idle if they use at most half a CPU for this long.
 const REST: Duration = Duration::from_secs(2);
 
 impl Bench {
-    /// Waits for the end of what the last step has left the masters to do, such as a snapshot:
-    /// its time and its memory are not those of the next one.
+    /// Waits for background work such as a snapshot to end, so that it does not count towards the
+    /// next step.
     pub(super) async fn at_rest(&self) -> Result<(), String> {
-        let waited = wait::until("the masters are at rest", DEADLINE, async || {
+        let waited = wait::until("the masters are idle", DEADLINE, async || {
             let masters = 0..self.cluster.masters().len();
             let meters: Vec<_> = masters.map(|it| self.meter(it)).collect::<Result<_, _>>()?;
             wait::some(REST).await;
@@ -30,7 +30,7 @@ impl Bench {
         waited.await.map_err(|error| format!("{error:#}"))
     }
 
-    /// How long the leader takes to tell everything, in each form.
+    /// Measures reads of the whole state in each format.
     pub(super) async fn read_state(&self, leader: usize) -> Result<(), String> {
         let (address, call) = (&self.cluster.masters()[leader], json!({"type": "GET_STATE"}));
         for (name, path, call, accept) in [
@@ -42,7 +42,7 @@ impl Bench {
             let (mut times, mut size, mut more) = (Vec::new(), 0, 0);
             for _ in 0..READS {
                 let begin = Instant::now();
-                // Beside its connection: this thread would be woken for each part that comes.
+                // Read on a worker thread, or this thread would be woken for every chunk.
                 let (client, address, call) = (self.client.clone(), address.clone(), call.cloned());
                 let read =
                     async move { client.drain((&address, path), call.as_ref(), accept).await };

@@ -1,5 +1,4 @@
-//! A swarm of emulated agents: starts them, and knows which are registered and when they were.
-//! Next: `load.rs`.
+//! Starts the emulated agents and tracks their registrations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -14,18 +13,18 @@ use tokio::task::JoinSet;
 use crate::AGENT;
 use crate::exit::Failure;
 
-/// What each agent has: room for any number of reservations and tasks of a bench.
+/// Each agent's resources; ample for a benchmark's reservations and tasks.
 const RESOURCES: &str = "cpus:64;mem:65536;disk:1048576;ports:[31000-32000]";
 
-/// How long all of them may take to register.
+/// Timeout for all agents to register.
 const DEADLINE: Duration = Duration::from_secs(600);
 
-/// One agent, as seen from outside.
+/// One agent's registration counters.
 #[derive(Debug, Default)]
 struct Seen {
-    /// How often it was registered.
+    /// Number of registrations.
     registrations: AtomicU32,
-    /// When it was last, in microseconds since the swarm began.
+    /// Time of the last one, in microseconds since the swarm started.
     at_us: AtomicU64,
 }
 
@@ -38,7 +37,7 @@ pub(crate) struct Swarm {
 }
 
 impl Swarm {
-    /// Starts `count` agents at once, on no more than so many connections.
+    /// Starts `count` agents at once, on at most `connections` connections.
     pub(crate) fn start(
         count: usize,
         connections: usize,
@@ -63,7 +62,7 @@ impl Swarm {
                     seen[number].at_us.store(at, Ordering::Relaxed);
                     seen[number].registrations.fetch_add(1, Ordering::Release);
                 }
-                // The others belong to agents with a disk.
+                // These events only matter for agents with a disk.
                 Told::Lost | Told::Fenced(_) | Told::Ended(_) | Told::Reported(_) => {}
             };
             agents.spawn(agent::emulate(Arc::clone(&config), place, tell, stop.subscribe()));
@@ -71,13 +70,12 @@ impl Swarm {
         Ok(Self { seen, begun, stop, agents })
     }
 
-    /// How often each agent was registered so far.
+    /// Returns each agent's registration count.
     pub(super) fn registrations(&self) -> Vec<u32> {
         self.seen.iter().map(|seen| seen.registrations.load(Ordering::Acquire)).collect()
     }
 
-    /// Waits until every agent was registered once more than in `before`; gives the times from
-    /// `since`, in order.
+    /// Waits until every agent's count exceeds `before`; returns the sorted times from `since`.
     pub(super) async fn registered(
         &mut self,
         before: &[u32],
@@ -108,7 +106,7 @@ impl Swarm {
     }
 }
 
-/// The settings of all agents, by the flags of a real one.
+/// Builds the agents' shared configuration from real agent flags.
 fn config(masters: &[String]) -> Result<agent::Config, Failure> {
     let argv = [
         format!("--master={}", masters.join(",")),
@@ -121,7 +119,7 @@ fn config(masters: &[String]) -> Result<agent::Config, Failure> {
     flags.into_config().map_err(|error| Failure::Usage(format!("bench agents: {error}")))
 }
 
-/// Each agent has an address of its own, where nobody listens.
+/// Gives each agent a distinct advertised address, on which it does not listen.
 fn place(number: usize, lines: Arc<Lines>) -> Place {
     let (high, low) = (number / 250, number % 250 + 1);
     let host = format!("10.{}.{}.{low}", high / 250, high % 250);

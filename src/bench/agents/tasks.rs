@@ -1,5 +1,4 @@
-//! The tasks of the emulated agents, by a framework that takes every offer once and follows the
-//! leader. Next: `agents.rs`.
+//! A framework that launches tasks on every emulated agent and follows the leader.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,10 +16,10 @@ use crate::bench::calls::ROLE;
 /// Calls of the framework in flight.
 const CALLS: usize = 64;
 
-/// Tasks that are launched and not acknowledged: half of what a stream may have waiting.
+/// Maximum launched but unacknowledged tasks: half of a stream's queue limit.
 const TASKS_ON_THEIR_WAY: usize = 8_000;
 
-/// How long the masters keep the tasks without their framework, in seconds.
+/// The framework's failover timeout, in seconds.
 const FAILOVER_SECONDS: u32 = 3_600;
 
 /// The framework of the tasks.
@@ -33,15 +32,15 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// A framework at whoever leads.
+    /// Subscribes a new framework at the leader.
     pub(crate) async fn subscribe(client: &Client, masters: Vec<String>) -> Result<Self, String> {
         let (framework_id, stream) = at_leader(client, &masters, None).await?;
         let permits = Arc::new(Semaphore::new(CALLS));
         Ok(Self { client: client.clone(), masters, framework_id, stream, permits })
     }
 
-    /// Starts `each` tasks on each of `agents` agents, and waits until all run and every word of
-    /// them is acknowledged. Gives how often the stream has ended meanwhile.
+    /// Launches `each` tasks on each of `agents` agents and waits until all are running and
+    /// acknowledged. Returns how often the stream ended meanwhile.
     pub(super) async fn launch(&mut self, agents: usize, each: usize) -> Result<usize, String> {
         let (mut progress, mut ends) = (Progress { each, ..Progress::default() }, 0);
         let mut calls: JoinSet<Called> = JoinSet::new();
@@ -78,16 +77,16 @@ impl Tasks {
         let (client, permits) = (self.client.clone(), Arc::clone(&self.permits));
         let (address, stream_id) = (self.stream.address.clone(), self.stream.stream_id.clone());
         calls.spawn(async move {
-            // Never closed.
+            // The semaphore is never closed.
             let _permit = permits.acquire().await;
-            // One that is not answered is seen by what does not follow.
+            // A lost call shows up as a missing update.
             let _outcome = client.schedule(&address, &stream_id, &call).await;
             called
         });
     }
 }
 
-/// Which call came to its end.
+/// The kind of a completed call.
 #[derive(Debug, Clone, Copy)]
 enum Called {
     /// The first acknowledgement of a task.
@@ -95,22 +94,22 @@ enum Called {
     Other,
 }
 
-/// How far the launching is.
+/// The progress of the launch.
 #[derive(Debug, Default)]
 struct Progress {
     /// Tasks for each agent.
     each: usize,
     offers: VecDeque<Value>,
-    /// Agents that have their tasks, or will.
+    /// Agents whose tasks are running or requested.
     done: BTreeSet<String>,
-    /// Those of them on which one runs.
+    /// Agents with at least one running task.
     begun: BTreeSet<String>,
     running: BTreeSet<String>,
     acknowledged: usize,
 }
 
 impl Progress {
-    /// The answer to the oldest offer. Offers wait while many tasks are on their way.
+    /// Builds the ACCEPT for the oldest offer, unless too many tasks are in flight.
     fn next_accept(&mut self) -> Option<Value> {
         if self.done.len() * self.each >= self.acknowledged + TASKS_ON_THEIR_WAY {
             return None;
@@ -121,19 +120,19 @@ impl Progress {
         Some(accept(&offer, agent_id, tasks))
     }
 
-    /// Its offers are void, and any ACCEPT may have been lost with it. One is carried out whole or
-    /// not at all, and a task that is launched twice is refused.
+    /// Handles a failover: offers are void and any ACCEPT may be lost. Relaunching is safe, because
+    /// an ACCEPT is atomic and duplicate task ids are rejected.
     fn lose_leader(&mut self) {
         self.offers.clear();
         self.done.clone_from(&self.begun);
     }
 
-    /// Takes an event; gives the acknowledgement that it asks for.
+    /// Handles an event and returns the acknowledgement that it needs, if any.
     fn heard(&mut self, event: &Value) -> Result<Option<(Called, Value)>, String> {
         match event["type"].as_str().unwrap_or_default() {
             "OFFERS" => {
                 let offers = event["offers"]["offers"].as_array().into_iter().flatten();
-                // Of tens of thousands that wait, no more than what an ACCEPT names.
+                // Tens of thousands of offers may queue up, so keep only what ACCEPT needs.
                 let names =
                     |offer: &Value| json!({"id": offer["id"], "agent_id": offer["agent_id"]});
                 self.offers.extend(offers.map(names));
@@ -145,7 +144,7 @@ impl Progress {
                     return Ok(None);
                 }
                 if status["state"] != "TASK_RUNNING" {
-                    return Err(format!("a task does not run: {status}"));
+                    return Err(format!("a task is not running: {status}"));
                 }
                 if self.begun.insert(agent_of(status).to_owned()) {
                     self.done.insert(agent_of(status).to_owned());
@@ -165,7 +164,7 @@ fn agent_of(message: &Value) -> &str {
     message["agent_id"]["value"].as_str().unwrap_or_default()
 }
 
-/// Subscribes at whoever leads by now, on a machine that may be too busy for one leader.
+/// Subscribes at the current leader, retrying through elections on a busy machine.
 async fn at_leader(
     client: &Client,
     masters: &[String],
@@ -179,7 +178,7 @@ async fn at_leader(
     waited.await.map_err(|error| format!("{error:#}"))
 }
 
-/// A framework of a role, a new one unless it has an id: its id and its stream.
+/// Subscribes a framework, a new one unless `id` is given; returns its id and stream.
 pub(crate) async fn subscribe(
     client: &Client,
     address: &str,
@@ -217,7 +216,7 @@ async fn next_or_end(stream: &mut Subscription) -> Result<Option<Value>, String>
     }
 }
 
-/// ACCEPT with so many tasks; with none it gives the offer back for good.
+/// Builds an ACCEPT that launches `tasks` tasks and filters the agent for a day.
 fn accept(offer: &Value, agent_id: &str, tasks: usize) -> Value {
     let tasks: Vec<Value> = (0..tasks)
         .map(|number| {

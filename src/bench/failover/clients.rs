@@ -1,7 +1,6 @@
-//! Clients that call without a pause while the leader changes, as a good client does: they follow
-//! a redirect, ask another master when nobody listens, and send a call again whose connection
-//! ended before a word was said. What is refused or broken off beyond that has failed.
-//! Must not know why the leader changes. Next: `../target.rs`.
+//! Well-behaved clients that call continuously through a leader change. They follow redirects, try
+//! another master if the connection fails, and resend if it closes without a response. Any other
+//! error counts as a failure.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,10 +14,10 @@ use crate::bench::calls::{CYCLE, Reservation};
 use crate::bench::connection::{Connection, Identity};
 use crate::bench::target::Ground;
 
-/// A call that took longer than this with all its attempts has failed.
+/// Timeout of a call, including retries.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Clients that are calling.
+/// The running clients.
 pub(super) struct Witnesses {
     phase: Arc<Phase>,
     clients: JoinSet<Lived>,
@@ -55,12 +54,12 @@ impl Witnesses {
         Self { phase, clients }
     }
 
-    /// From now on gaps count.
+    /// Starts measuring gaps.
     pub(super) fn attend(&self) {
         self.phase.is_attending.store(true, Ordering::Release);
     }
 
-    /// Ends all clients and gives what they lived through, with the longest gap of any.
+    /// Stops the clients and returns their totals, with the longest gap of any client.
     pub(super) async fn end(mut self) -> Lived {
         self.phase.is_over.store(true, Ordering::Release);
         let mut all = Lived::default();
@@ -79,9 +78,9 @@ impl Witnesses {
 }
 
 enum Calls {
-    /// RESERVE and UNRESERVE in turn, each under a key of its own.
+    /// Alternating RESERVE and UNRESERVE, each with its own idempotency key.
     Writes { run: u64, bodies: [String; 2] },
-    /// A path.
+    /// GET requests to this path.
     Reads(String),
 }
 
@@ -106,7 +105,7 @@ impl Calls {
         }
     }
 
-    /// Whether all that was reserved is given back.
+    /// Returns whether every RESERVE has been followed by its UNRESERVE.
     fn are_even(&self, done: usize) -> bool {
         match self {
             Self::Writes { bodies, .. } => done.is_multiple_of(bodies.len()),
@@ -129,7 +128,7 @@ struct Witness {
     address: String,
     connection: Option<Connection>,
     calls: Calls,
-    /// Calls that were answered as they should.
+    /// Number of successful calls.
     done: usize,
     lived: Lived,
 }
@@ -151,7 +150,7 @@ impl Witness {
         self.lived
     }
 
-    /// Has one call answered, however many attempts it takes. False when that took too long.
+    /// Retries one call until it succeeds; returns false on timeout.
     async fn call(&mut self) -> bool {
         let begin = Instant::now();
         while begin.elapsed() < PATIENCE {
@@ -190,7 +189,7 @@ impl Witness {
         match (status, leader) {
             (status, _) if status == self.calls.expected() => return true,
             (307, Some(leader)) => {
-                // A redirect to a leader that is only about to lead comes back at once.
+                // A master that is about to lead may redirect to itself, so back off.
                 if leader == self.address {
                     wait::pause().await;
                 }

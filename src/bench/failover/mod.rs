@@ -1,7 +1,7 @@
-//! `holdfast bench failover`: takes the leader of a local cluster away in several ways and
-//! measures what clients see of it. A leader that dies or falls silent: the time until another
-//! master has accepted a durable call. One that is asked to stop or to hand over: the longest gap
-//! that a client sees, and the calls that failed. Next: `failover/probe.rs`, `failover/witness.rs`.
+//! `holdfast bench failover`: removes the leader of a local cluster and measures the downtime.
+//!
+//! - `probe.rs`: for a killed or frozen leader, the time until another master accepts a write
+//! - `clients.rs`: for a stop or transfer, the longest gap that a client sees, and failed calls
 
 mod clients;
 mod probe;
@@ -22,23 +22,23 @@ use crate::flags::Process;
 
 use self::clients::Witnesses;
 
-/// How long any state may take to come about.
+/// Timeout of each wait.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// How long clients go on before and after the leader goes.
+/// How long clients run before and after the leader change.
 const CALM: Duration = Duration::from_millis(300);
 
 /// The columns.
 const HEADERS: [&str; 8] =
     ["LEADER IS", "ROUNDS", "MEDIAN MS", "P99 MS", "WORST MS", "CALLS", "RETRIED", "FAILED"];
 
-/// How the leader goes.
+/// The way that the leader is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum By {
     /// `kill -9`
     Kill,
-    /// SIGSTOP, as if its lines were cut
+    /// SIGSTOP, which looks like a network partition
     Freeze,
-    /// SIGTERM, as an upgrade does
+    /// SIGTERM, as in an upgrade
     Stop,
     /// `server transfer-leader`
     Transfer,
@@ -57,12 +57,12 @@ impl By {
 
 const BENCH: Process = Process {
     name: "bench failover",
-    about: "Takes the leader of a local cluster away, round after round, and measures what \
-            clients see; what was ended is started again",
+    about: "Repeatedly removes the leader of a local cluster and measures the downtime that \
+         clients see; stopped masters are restarted",
     example: "--rounds 5",
 };
 
-/// Its definition.
+/// Builds the command's definition.
 pub(super) fn command() -> clap::Command {
     BENCH.command::<Flags>()
 }
@@ -72,13 +72,13 @@ pub(super) fn command() -> clap::Command {
 struct Flags {
     #[command(flatten)]
     target: Target,
-    /// How the leader goes, one way after the other
+    /// Ways to remove the leader, measured in sequence
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kill,freeze,stop,transfer")]
     by: Vec<By>,
-    /// How often in each way
+    /// Rounds for each way
     #[arg(long, value_name = "N", default_value = "10")]
     rounds: u32,
-    /// Clients that live through a stop and a transfer; every other one reads
+    /// Clients that run during a stop or transfer; half of them read
     #[arg(long, value_name = "N", default_value = "4")]
     clients: u16,
 }
@@ -87,7 +87,7 @@ struct Flags {
 pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (flags, _) = BENCH.parse::<Flags>(argv)?;
     if flags.rounds == 0 || flags.clients < 2 {
-        let text = "bench failover: --rounds is at least 1 and --clients at least 2";
+        let text = "bench failover: --rounds must be at least 1 and --clients at least 2";
         return Err(Failure::Usage(text.to_owned()));
     }
     let refused = |error: String| Failure::Refused(format!("bench failover: {error}"));
@@ -105,14 +105,14 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     }
 }
 
-/// What clients have lived through, of one round or of several.
+/// The clients' results over one or more rounds.
 #[derive(Debug, Clone, Default)]
 struct Lived {
     /// The gap of each round.
     gaps: Vec<Duration>,
-    /// Calls that were answered as they should.
+    /// Successful calls.
     calls: u64,
-    /// Calls that were sent again, because nothing was said to the first one.
+    /// Calls that were resent because the connection closed without a response.
     retried: u64,
     /// Calls that were refused, or whose outcome is unknown.
     failed: u64,
@@ -138,7 +138,8 @@ struct Bench {
 impl Bench {
     fn open(flags: &Flags) -> Result<Self, String> {
         let cluster = flags.target.cluster()?;
-        let cluster = cluster.ok_or("it needs the processes: give --dir of a dev cluster")?;
+        let cluster =
+            cluster.ok_or("--dir is required: expected the directory of a dev cluster")?;
         let text = |error| format!("{error:#}");
         let client = Client::of_master(cluster.argv(Member::Master(0))).map_err(text)?;
         Ok(Self { ground: Ground::new(Some(&cluster), &flags.target)?, cluster, client })
@@ -158,7 +159,7 @@ impl Bench {
         Ok(all)
     }
 
-    /// All masters run and hold the same; who leads.
+    /// Restarts dead masters, waits until all agree, and returns the leader's index.
     async fn in_order(&mut self) -> Result<usize, String> {
         let text = |error| format!("{error:#}");
         for place in 0..self.cluster.masters().len() {
@@ -173,7 +174,7 @@ impl Bench {
         observe::leader(&self.client, &self.cluster, DEADLINE).await.map_err(text)
     }
 
-    /// The leader goes without a word.
+    /// Kills or freezes the leader and measures the time to the next accepted write.
     async fn lose(&mut self, by: By, leader: usize, round: u32) -> Result<Lived, String> {
         let (agents, _) = self.ground.agents(1).await?;
         let masters = self.cluster.masters().into_iter().enumerate();
@@ -197,7 +198,7 @@ impl Bench {
         Ok(Lived { gaps: vec![gap], calls: 1, ..Lived::default() })
     }
 
-    /// The leader is told to go, while clients call.
+    /// Stops the leader or transfers leadership while clients are running.
     async fn replace(&mut self, by: By, leader: usize, clients: u16) -> Result<Lived, String> {
         let (agents, _) = self.ground.agents(1).await?;
         let (member, text) = (Member::Master(leader), |error| format!("{error:#}"));

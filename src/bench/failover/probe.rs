@@ -1,5 +1,5 @@
-//! The first durable call that a survivor accepts: each survivor is asked again and again from
-//! the moment the leader goes. Must not know why it went. Next: `witness.rs`.
+//! Measures the time to the first accepted write after the leader is removed, by retrying a call on
+//! every surviving master.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,10 @@ use crate::bench::calls::{Reservation, Verb};
 use crate::bench::connection::Connection;
 use crate::bench::target::Ground;
 
-/// Without an accepted call for so long the cluster counts as lost.
+/// Timeout of the failover.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// One call for each survivor, under a key of its own: however often it is sent, it is done once.
+/// One call per surviving master, each with its own idempotency key so that it executes once.
 pub(super) struct Probes(Vec<Probe>);
 
 struct Probe {
@@ -39,7 +39,7 @@ impl Probes {
         Self(survivors.into_iter().enumerate().map(probe).collect())
     }
 
-    /// Takes the leader away and gives the time until a survivor has accepted a call.
+    /// Removes the leader and returns the time until a survivor accepts a call.
     pub(super) async fn first_accepted(
         &self,
         ground: &Ground,
@@ -66,8 +66,8 @@ impl Probes {
         }
     }
 
-    /// Gives back what was reserved. A call that may still be under way is done first: its key
-    /// has it done once.
+    /// Releases the reservations. Each RESERVE is first repeated with its key, in case it is still
+    /// in flight.
     pub(super) async fn undo(&self, ground: &Ground) -> Result<(), String> {
         for probe in &self.0 {
             ground.post_keyed("/api/v1", &probe.key, &probe.body(Verb::Reserve)).await?;
@@ -84,7 +84,7 @@ impl Probe {
     }
 }
 
-/// Asks over one connection until it breaks or refuses.
+/// Retries on one connection; returns true on acceptance and false if the connection ends.
 async fn accepts(address: &str, request: &[u8]) -> bool {
     let Ok(mut connection) = Connection::open(address).await else { return false };
     loop {

@@ -1,5 +1,4 @@
-//! A mutating call as the client sends it, what comes of one, and how any call names what it is
-//! about. Must not know how the leader is found. Next: `client.rs`.
+//! The request and result types of mutating calls, and query-string encoding.
 
 use std::time::Duration;
 
@@ -8,16 +7,16 @@ use serde_json::Value;
 /// The idempotency key of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Key {
-    /// None: a call that must not be made again when its answer is lost.
+    /// No key: the call must not be retried if its response is lost.
     None,
-    /// The caller's.
+    /// A key given with `--key`.
     Given(String),
-    /// Made for this call only. The call goes without it when the masters keep no more keys.
+    /// A random key. It is dropped if the masters' key table is full.
     Made(String),
 }
 
 impl Key {
-    /// What is sent.
+    /// Returns the header value.
     pub(crate) fn text(&self) -> Option<&str> {
         match self {
             Self::None => None,
@@ -33,24 +32,24 @@ pub(crate) struct Mutating<'a> {
     pub(crate) path: String,
     /// The body.
     pub(crate) body: &'a Value,
-    /// How long the master was asked to hold its answer.
+    /// How long the master may delay its response.
     pub(crate) wait: Duration,
-    /// Its idempotency key.
+    /// The idempotency key.
     pub(crate) key: Key,
-    /// The agent's version that it is meant for.
+    /// The agent resource version required by `--if-version`.
     pub(crate) if_version: Option<u64>,
 }
 
 /// A mutating call that was accepted, or the answer to a dry run.
 #[derive(Debug)]
 pub(crate) struct Accepted {
-    /// Under which id its progress can be asked for.
+    /// The operation or transaction id.
     pub(crate) operation_id: Option<String>,
     /// The body of the answer, when it has one.
     pub(crate) body: Option<Value>,
 }
 
-/// A path with these names and values in its query, which may have begun already.
+/// Appends percent-encoded query parameters to `path`, which may already have a query.
 pub(crate) fn query<'a>(path: &str, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let pairs = pairs.into_iter().map(|(name, value)| format!("{name}={}", encoded(value)));
     let pairs: Vec<String> = pairs.collect();

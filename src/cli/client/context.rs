@@ -1,7 +1,6 @@
-//! Clusters with a name: a file of the user's keeps the flags that each is asked with. A context
-//! counts when `--context` names it, or when it is the current one and no master is named. What
-//! stands on the command line goes before it, and it goes before the environment.
-//! Next: `context/commands.rs`.
+//! Contexts: named sets of connection flags in the user's config file. A context applies if
+//! `--context` names it, or if it is the current one and no master is given. The command line
+//! overrides the context, which overrides the environment.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -17,18 +16,18 @@ use crate::flags::{Origins, texts};
 
 pub(crate) use crate::cli::commands::context::{Command, run};
 
-/// Flags that a context may keep. A secret stands in a file of its own.
+/// Flags that a context may store. Secrets belong in a credential file.
 pub(crate) const FLAGS: [&str; 6] =
     ["master", "principal", "credential", "tls-ca", "tls-cert", "tls-key"];
-/// Those that say who asks: they come from one place.
+/// Identity flags; they are all taken from the same source.
 const IDENTITY: [&str; 3] = ["principal", "secret", "credential"];
 
-/// Where the contexts stand in the file, each as a table.
+/// The TOML table that holds the contexts.
 pub(crate) const CONTEXTS: &str = "context";
-/// The name of the one that counts when none is asked for.
+/// The TOML key that names the current context.
 pub(crate) const CURRENT: &str = "current";
 
-/// The user's file, as it is.
+/// The user's config file.
 #[derive(Debug)]
 pub(crate) struct File {
     pub(crate) path: PathBuf,
@@ -37,7 +36,7 @@ pub(crate) struct File {
 }
 
 impl File {
-    /// Reads it. One that is missing is empty.
+    /// Reads the file; a missing file counts as empty.
     pub(crate) fn read() -> Result<Self, Failure> {
         let path = path()?;
         let text = match fs::read_to_string(&path) {
@@ -52,7 +51,7 @@ impl File {
         let at = path.display();
         let table = text.parse::<Table>().map_err(|error| {
             let line = error.span().map_or(1, |span| text[..span.start].lines().count().max(1));
-            Failure::Usage(format!("{at}: line {line} is no TOML: {}", error.message()))
+            Failure::Usage(format!("{at}: line {line} is not valid TOML: {}", error.message()))
         })?;
         let wrong = |key: &str, expected: &str| {
             Err(Failure::Usage(format!("{at}, key '{key}': expected {expected}")))
@@ -77,7 +76,7 @@ impl File {
         contexts.into_iter().flat_map(Table::keys).map(String::as_str).collect()
     }
 
-    /// The flags of a context, each with its values. `asker` is who named it.
+    /// Returns a context's flags and values. `origin` names the source of `name` in errors.
     pub(crate) fn context(
         &self,
         name: &str,
@@ -100,16 +99,17 @@ impl File {
             let flag = FLAGS.into_iter().find(|flag| *flag == key.replace('_', "-"));
             let key = format!(".{key}");
             let flag = flag.ok_or_else(|| wrong(&key, &format!("one of {}", FLAGS.join(", "))))?;
-            let values = texts(value).ok_or_else(|| wrong(&key, "a text or a list of texts"))?;
+            let values =
+                texts(value).ok_or_else(|| wrong(&key, "a string or a list of strings"))?;
             Ok((flag, values))
         });
         flags.collect()
     }
 }
 
-/// Where the file is, there or not.
+/// Returns the path of the config file, which may not exist.
 fn path() -> Result<PathBuf, Failure> {
-    // A relative path there is to be taken for none.
+    // The XDG specification says to ignore a relative path.
     let given = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
     let folder = given.filter(|folder| folder.is_absolute());
     let folder = folder.or_else(|| std::env::home_dir().map(|home| home.join(".config")));
@@ -119,8 +119,8 @@ fn path() -> Result<PathBuf, Failure> {
     Ok(folder.join("holdfast").join("config.toml"))
 }
 
-/// The flags of the context that counts, as they would be typed, and where they are from. What
-/// is typed already is left out.
+/// Returns the active context's flags as arguments, with their origins, omitting flags that are
+/// already on the command line.
 pub(crate) fn flags(matches: &ArgMatches) -> Result<(Vec<String>, Origins), Failure> {
     let named = matches.get_one::<String>("context").filter(|name| !name.is_empty());
     let is_asked_for = is_typed(matches, "context");
@@ -150,7 +150,7 @@ pub(crate) fn flags(matches: &ArgMatches) -> Result<(Vec<String>, Origins), Fail
     Ok((typed, origins))
 }
 
-/// The names of all contexts, for a shell that completes one.
+/// Returns all context names, for shell completion.
 pub(crate) fn names() -> Vec<String> {
     let file = File::read();
     file.map_or_else(|_| Vec::new(), |file| file.names().into_iter().map(str::to_owned).collect())
@@ -188,7 +188,7 @@ master = 'c:1'
     #[test]
     fn mistakes_name_file_and_key() {
         for (text, expected) in [
-            ("current = ", "FILE: line 1 is no TOML"),
+            ("current = ", "FILE: line 1 is not valid TOML"),
             ("current = 1", "FILE, key 'current'"),
             ("masters = 'a:1'", "FILE, key 'masters'"),
             ("[context.x]\nmastr = 'a:1'", "FILE, key 'context.x.mastr': expected one of master,"),

@@ -1,4 +1,4 @@
-//! What one master or agent says itself, whether it leads or not. Next: `pages.rs`.
+//! Requests to one specific master or agent, without following redirects.
 
 use reqwest::StatusCode;
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::{Attempt, Client, Request, SILENCE, error};
 
 impl Client {
-    /// From now on these members are asked too, when those that were given do not answer.
+    /// Adds these members to the masters to try.
     pub(crate) fn learn(&mut self, members: &Value) {
         let members = members.as_array().into_iter().flatten();
         for address in members.filter_map(|member| member["advertise"].as_str()) {
@@ -22,7 +22,7 @@ impl Client {
         serde_json::from_slice(&body).map_err(|error| error.to_string())
     }
 
-    /// The same, of an answer that may be no JSON.
+    /// Like `get_at`, but returns the raw body.
     pub(crate) async fn read_at(&self, address: &str, path: &str) -> Result<Vec<u8>, String> {
         let url = self.url(address, path);
         match self.attempt(&url, &Request::get(path), Some(SILENCE)).await {

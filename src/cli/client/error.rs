@@ -1,6 +1,5 @@
-//! What a master that refuses says, as people read it: the message in one line, then one indented
-//! line each for what was wanted, what is available, what stands in the way and what to do next.
-//! Also which exit code a status is. Must not know what was asked. Next: `output.rs`.
+//! Turns a master's error response into a `Failure` with the right exit code: a one-line message,
+//! followed by indented details.
 
 use reqwest::StatusCode;
 use serde_json::{Map, Value};
@@ -17,14 +16,14 @@ const DETAILS: [(&str, &str); 5] = [
     ("hint", "next"),
 ];
 
-/// The failure that an answer of this status is.
+/// Maps an error response to a failure.
 pub(crate) fn failure(status: StatusCode, body: &[u8]) -> Failure {
     let text = text(status, body);
     match status {
         StatusCode::CONFLICT
         | StatusCode::PRECONDITION_FAILED
         | StatusCode::UNPROCESSABLE_ENTITY => Failure::Conflict(text),
-        // Said before anything was done.
+        // A 501 is returned before anything is executed.
         StatusCode::NOT_IMPLEMENTED => Failure::Refused(text),
         status if status.is_server_error() => Failure::Unknown(text),
         _ => Failure::Refused(text),
@@ -44,7 +43,7 @@ pub(crate) fn text(status: StatusCode, body: &[u8]) -> String {
     }
 }
 
-/// The JSON form of an error.
+/// Formats a JSON error.
 pub(crate) fn report(status: u16, error: &Map<String, Value>) -> String {
     let message = error.get("message").and_then(Value::as_str).unwrap_or("refused");
     let mut text = format!("{} ({status})", one_line(message));
@@ -56,7 +55,7 @@ pub(crate) fn report(status: u16, error: &Map<String, Value>) -> String {
     text
 }
 
-/// A text, a number, or a list of these, when there is something in it.
+/// Formats a string, number or list; returns `None` if it is empty.
 pub(crate) fn detail(value: &Value) -> Option<String> {
     let text = match value {
         Value::Null => return None,
@@ -67,7 +66,7 @@ pub(crate) fn detail(value: &Value) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-/// A server's message, none of whose lines can pass for a detail.
+/// Joins a server's message into one line, so that it cannot forge a detail line.
 fn one_line(message: &str) -> String {
     escape::line(message.trim().lines().map(str::trim).collect::<Vec<_>>().join(" "))
 }

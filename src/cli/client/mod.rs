@@ -1,8 +1,13 @@
-//! The HTTP client of the operator commands. Finds the leader among the masters it is given,
-//! follows 307 with method, body and credential kept, and retries what is safe: reads and calls
-//! with an idempotency key always, other mutating calls only when the earlier attempt was
-//! certainly not executed (connection refused, 307, 503). Must not know what a call means.
-//! Next: `client/direct.rs`, `client/pages.rs`, `client/stream.rs`, `refusal.rs`.
+//! The HTTP client of the operator commands. It finds the leader and follows 307 redirects, keeping
+//! method, body and credential. Reads and calls with an idempotency key are always retried; other
+//! calls only if the attempt was certainly not executed (connection refused, 307, 503). It gives up
+//! after 10 s without a leader.
+//!
+//! - `target.rs`, `context.rs`: connection flags and saved contexts
+//! - `call.rs`: mutating calls and query strings
+//! - `direct.rs`: requests to one specific process
+//! - `pages.rs`, `stream.rs`: paginated lists and streaming responses
+//! - `error.rs`: error responses and their exit codes
 
 pub(super) mod call;
 pub(super) mod context;
@@ -26,22 +31,22 @@ use self::call::{Accepted, Key, Mutating};
 use crate::exit::Failure;
 use crate::progress::{Above, Progress};
 
-/// How long a command looks for a leader.
+/// Total time to look for a leader.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long one attempt may take, beside the time the master itself was asked to wait.
+/// Timeout of one attempt, in addition to any wait requested from the master.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
-/// How long a master that no other one named as the leader may be silent: it may stand still.
+/// Response timeout for a master that was not named as the leader; it may be frozen.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// How long a file may take.
+/// Timeout of a download.
 const DOWNLOAD: Duration = Duration::from_secs(3600);
 
-/// From here on it is told how much of one is there.
+/// Download progress is shown from this size on.
 const MEGABYTE: usize = 1_000_000;
 
-/// How a master begins that knows no leader.
+/// Prefix of the 503 message of a master that knows no leader.
 const NO_LEADER: &str = "No leader";
 
 /// Pause before the next attempt when a master cannot serve now.
@@ -63,7 +68,7 @@ pub(crate) struct Client {
     credential: Option<Credential>,
     /// Address that answered last, and its number when known.
     leader: Option<(String, Option<u64>)>,
-    /// Whether somebody reads along: only then changes of leader are told.
+    /// Whether to report leader changes; true if standard error is a terminal.
     is_watched: bool,
 }
 
@@ -76,9 +81,9 @@ struct Request<'a> {
     timeout: Duration,
     key: Option<&'a str>,
     if_version: Option<u64>,
-    /// Whether it changes nothing.
+    /// Whether the request is read-only.
     is_read: bool,
-    /// Who is told how much of a large answer is there.
+    /// Receives download progress.
     progress: Option<&'a Progress>,
 }
 
@@ -94,7 +99,7 @@ impl<'a> Request<'a> {
         self.is_read || self.key.is_some()
     }
 
-    /// How long nothing at all may come back before another master is asked.
+    /// Returns how long to wait for a response before trying another master, if that is safe.
     fn silence(&self) -> Option<Duration> {
         let waits = match self.is_read {
             true => Duration::ZERO,
@@ -110,23 +115,23 @@ struct Answer {
     body: Vec<u8>,
 }
 
-/// How one attempt ended.
+/// The result of one attempt.
 enum Attempt {
     Answered(Answer),
-    /// The answer names the leader: the full address to go on with.
+    /// A redirect to the leader, with the full URL.
     Redirected(String),
-    /// Certainly not executed: nobody leads, or nobody is there.
+    /// Not executed: there is no leader, or the connection failed.
     NoLeader(String),
-    /// Certainly not executed: the leader has too much to do.
+    /// Not executed: the leader is overloaded.
     Busy(String),
-    /// Sent, and no answer came.
+    /// Sent without a response, so the outcome is unknown.
     Broken(String),
-    /// Certificates do not fit: another attempt will not change that.
+    /// Certificate verification failed; a retry cannot help.
     Distrusted(String),
 }
 
 impl Client {
-    /// A client of these masters, with TLS where there is any.
+    /// Creates a client for these masters, with TLS if configured.
     pub(crate) fn new(
         masters: Vec<String>,
         credential: Option<Credential>,
@@ -156,17 +161,17 @@ impl Client {
         format!("{}://{address}{path}", self.scheme)
     }
 
-    /// The masters that were given, and then those that it has learnt of.
+    /// Returns the configured masters, followed by the discovered ones.
     pub(crate) fn masters(&self) -> &[String] {
         &self.masters
     }
 
-    /// Tells nobody of changes of leader any more.
+    /// Stops reporting leader changes.
     pub(crate) fn be_quiet(&mut self) {
         self.is_watched = false;
     }
 
-    /// Who asks, when there is a secret.
+    /// Returns the caller's credential, if any.
     pub(crate) fn credential(&self) -> Option<&Credential> {
         self.credential.as_ref()
     }
@@ -180,7 +185,7 @@ impl Client {
         }
     }
 
-    /// POST of a call to the leader that changes nothing.
+    /// POSTs a read-only call to the leader.
     pub(crate) async fn ask(&mut self, call: &Value) -> Result<Value, Failure> {
         let path = "/api/v1";
         let request = Request { method: Method::POST, body: Some(call), ..Request::get(path) };
@@ -191,7 +196,7 @@ impl Client {
         }
     }
 
-    /// The same as [`Self::get`], or `None` where the leader knows nothing under this path.
+    /// Like [`Self::get`], but returns `None` on 404.
     pub(crate) async fn find(&mut self, path: &str) -> Result<Option<Value>, Failure> {
         let answer = self.send(&Request::get(path)).await?;
         match answer.status {
@@ -201,7 +206,7 @@ impl Client {
         }
     }
 
-    /// GET of a file from the leader, however long it takes.
+    /// Downloads a file from the leader, with a timeout of one hour.
     pub(crate) async fn download(
         &mut self,
         path: &str,
@@ -216,7 +221,7 @@ impl Client {
         }
     }
 
-    /// A request in the caller's name.
+    /// Starts a request with the caller's credential.
     fn request(&self, method: Method, url: &str) -> reqwest::RequestBuilder {
         let builder = self.http.request(method, url).header(ERRORS.0, ERRORS.1);
         match &self.credential {
@@ -225,7 +230,7 @@ impl Client {
         }
     }
 
-    /// POST of a mutating call.
+    /// POSTs a mutating call. If the masters' key table is full, a generated key is dropped.
     pub(crate) async fn execute(&mut self, call: &Mutating<'_>) -> Result<Accepted, Failure> {
         let mut request = Request {
             method: Method::POST,
@@ -262,7 +267,7 @@ impl Client {
         }
     }
 
-    /// Sends until some master answers, at most [`PATIENCE`] long.
+    /// Retries until a master responds, for at most `LEADER_TIMEOUT`.
     async fn send(&mut self, request: &Request<'_>) -> Result<Answer, Failure> {
         let begin = Instant::now();
         let mut in_turn = self.masters.clone().into_iter().cycle();
@@ -273,7 +278,7 @@ impl Client {
             Some((address, _)) => self.url(address, request.path),
             None => self.url(&next(), request.path),
         };
-        // Somebody else can be asked, or has said that this is the one.
+        // Time out early only if another master can be tried and this is not a redirect's target.
         let mut may_be_left = self.masters.len() > 1;
         loop {
             let silence = request.silence().filter(|_| may_be_left);
@@ -359,7 +364,7 @@ impl Client {
             let location = headers.get(LOCATION).and_then(|location| location.to_str().ok());
             return match location.and_then(|location| absolute(self.scheme, location)) {
                 Some(location) => Attempt::Redirected(location),
-                None => Attempt::NoLeader(format!("{url} redirects nowhere")),
+                None => Attempt::NoLeader(format!("{url} redirects without a valid Location")),
             };
         }
         let body = match whole(response, request.progress).await {
@@ -367,7 +372,7 @@ impl Client {
             Err(error) if status.is_success() && request.is_read => {
                 return Attempt::Broken(cause(&error));
             }
-            // The status line of a mutating call says it all.
+            // The status line alone decides the outcome of a mutating call.
             Err(_) => Vec::new(),
         };
         let answer = Answer { status, headers, body };
@@ -381,7 +386,7 @@ impl Client {
         Attempt::Answered(answer)
     }
 
-    /// Remembers who answered, and says on a terminal when that is another master than before.
+    /// Remembers the leader, and reports a change of leader on a terminal.
     async fn found(&mut self, url: &str, elapsed: Duration) {
         let address = url.split_once("://").map_or(url, |(_, rest)| rest);
         let address = address.split(['/', '?']).next().unwrap_or(address).to_owned();
@@ -397,7 +402,7 @@ impl Client {
             let (old, new) = (name(old_number, old_address), name(number, address));
             let told =
                 format!("leader changed {old}→{new}, resumed after {} ms", elapsed.as_millis());
-            // A terminal that is gone misses nothing.
+            // A closed terminal is not an error.
             let _ = writeln!(Above, "{told}");
         }
     }
@@ -407,7 +412,7 @@ impl Client {
     }
 }
 
-/// The body of an answer.
+/// Reads a response body, reporting progress.
 async fn whole(
     mut response: reqwest::Response,
     progress: Option<&Progress>,
@@ -417,19 +422,19 @@ async fn whole(
     while let Some(chunk) = response.chunk().await? {
         body.extend_from_slice(&chunk);
         if body.len() >= MEGABYTE {
-            progress.say(|| format!("{} MB are here", body.len() / MEGABYTE));
+            progress.say(|| format!("{} MB received", body.len() / MEGABYTE));
         }
     }
     Ok(body)
 }
 
-/// An address that says `http://` is taken at its word; otherwise certificates decide.
+/// Picks the scheme: an explicit one in an address wins; otherwise HTTPS if TLS is configured.
 fn scheme(masters: &[String], has_tls: bool) -> Result<&'static str, Failure> {
     let says = |scheme: &str| masters.iter().find(|master| master.trim().starts_with(scheme));
     match (says("http://"), says("https://")) {
         (Some(_), None) => Ok("http"),
         (None, Some(master)) if !has_tls => Err(Failure::Usage(format!(
-            "--master {master}: expected --tls-ca, the authority of the masters' certificates"
+            "--master {master}: expected --tls-ca, the CA that signed the masters' certificates"
         ))),
         (Some(_), Some(_)) => {
             Err(Failure::Usage("--master: expected http:// or https://, not both".to_owned()))
@@ -453,20 +458,22 @@ fn absolute(scheme: &str, location: &str) -> Option<String> {
 }
 
 fn json(path: &str, answer: &Answer) -> Result<Value, Failure> {
-    serde_json::from_slice(&answer.body)
-        .map_err(|error| Failure::Refused(format!("{path}: the answer is no JSON: {error}")))
+    serde_json::from_slice(&answer.body).map_err(|error| {
+        Failure::Refused(format!("{path}: the response is not valid JSON: {error}"))
+    })
 }
 
-/// How to learn the outcome of a call that has a key.
+/// Returns a hint on how to retry safely, if the call has an idempotency key.
 fn again(request: &Request<'_>) -> String {
     let key = request.key.map(|key| {
-        format!("; the same command with --key {key} has it done once and tells the outcome")
+        format!(
+            "; repeat the command with --key {key} to get the result without executing it twice"
+        )
     });
     key.unwrap_or_default()
 }
 
-/// What is wrong with a certificate, or the innermost cause: the outer texts only repeat the
-/// address.
+/// Returns the TLS error or the innermost cause; the outer errors only repeat the address.
 fn cause(error: &reqwest::Error) -> String {
     if let Some(reason) = tls::reason(error) {
         return reason;

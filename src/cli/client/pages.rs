@@ -1,5 +1,4 @@
-//! Lists that come a page at a time, so that neither a master nor this program holds more of a
-//! large one than it has to. Next: `../refusal.rs`.
+//! Fetches paginated lists, which bounds the size of each response.
 
 use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, LINK};
@@ -9,7 +8,7 @@ use super::call::query;
 use super::{Client, Request, error, json};
 use crate::exit::Failure;
 
-/// How many entries a page has.
+/// Entries per page.
 const PAGE: &str = "10000";
 
 impl Client {
@@ -23,7 +22,7 @@ impl Client {
                 return Err(error::failure(answer.status, &answer.body));
             }
             let Value::Array(page) = json(&path, &answer)? else {
-                return Err(Failure::Refused(format!("{path}: the answer is no list")));
+                return Err(Failure::Refused(format!("{path}: the response is not a list")));
             };
             entries.extend(page);
             next = following(&answer.headers);
@@ -32,7 +31,7 @@ impl Client {
     }
 }
 
-/// Path and query of the page behind this one (RFC 8288).
+/// Returns the path and query of the next page (RFC 8288).
 fn following(headers: &HeaderMap) -> Option<String> {
     let link = headers.get(LINK)?.to_str().ok()?;
     let (path, relation) = link.strip_prefix('<')?.split_once('>')?;

@@ -1,5 +1,4 @@
-//! Answers that are streams: opened at whoever leads, and read by the caller. Next:
-//! `../refusal.rs`.
+//! Opens streaming responses on the leader.
 
 use reqwest::header::LOCATION;
 use reqwest::{Method, Response, StatusCode};
@@ -8,22 +7,22 @@ use serde_json::Value;
 use super::{Client, SILENCE, absolute, cause, error};
 use crate::exit::Failure;
 
-/// What one master says.
+/// The result of opening a stream on one master.
 enum Opened {
     Stream(Response),
-    /// The address of another one.
+    /// A redirect to this URL.
     Elsewhere(String),
-    /// It cannot tell who leads.
+    /// The master is unreachable or knows no leader.
     Nowhere(String),
 }
 
 impl Client {
-    /// POST of a call whose answer is a stream. Each master is asked once, and whom it names.
+    /// POSTs a call with a streaming response. Tries each master once and follows its redirects.
     pub(crate) async fn open(&self, path: &str, body: &Value) -> Result<Response, Failure> {
         let mut reason = String::new();
         for master in &self.masters {
             let mut url = self.url(master, path);
-            // The leader that a follower names may have gone meanwhile, and name another one.
+            // The redirect's target may have lost leadership and redirect again.
             for _ in 0..=self.masters.len() {
                 match self.open_at(&url, body).await? {
                     Opened::Stream(response) => return Ok(response),
@@ -59,7 +58,7 @@ impl Client {
                 let location = location.and_then(|location| location.to_str().ok());
                 let location = location.and_then(|location| absolute(self.scheme, location));
                 Ok(location.map_or_else(
-                    || Opened::Nowhere(format!("{url} redirects nowhere")),
+                    || Opened::Nowhere(format!("{url} redirects without a valid Location")),
                     Opened::Elsewhere,
                 ))
             }

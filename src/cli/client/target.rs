@@ -1,5 +1,4 @@
-//! Which cluster is asked, by whom, and how the answer is shown: the flags that all operator
-//! commands have. Next: `context.rs` (clusters with a name), `client.rs`.
+//! The global flags of operator commands: masters, identity, TLS and output format.
 
 use std::path::PathBuf;
 
@@ -11,7 +10,7 @@ use super::{Client, Credential};
 use crate::cli::output::Output;
 use crate::exit::Failure;
 
-/// The flags.
+/// The global flags.
 #[derive(Debug, Args)]
 #[command(next_display_order = 100)]
 pub(crate) struct Target {
@@ -19,36 +18,35 @@ pub(crate) struct Target {
     #[arg(long, global = true, value_name = "H:P,…", env = "HOLDFAST_MASTER")]
     #[arg(default_value = "127.0.0.1:5050", value_delimiter = ',')]
     master: Vec<String>,
-    /// Ask the cluster of this name, with the flags that are kept for it (see: holdfast context)
+    /// Use the connection flags saved under this name (see: holdfast context)
     #[arg(long, global = true, value_name = "NAME", env = "HOLDFAST_CONTEXT")]
     context: Option<String>,
-    /// Who asks; also the principal of what is reserved and created
+    /// Principal to authenticate as; also recorded in new reservations and volumes
     #[arg(long, global = true, value_name = "NAME", env = "HOLDFAST_PRINCIPAL")]
     principal: Option<String>,
     /// Secret of the principal
     #[arg(long, global = true, value_name = "TEXT", env = "HOLDFAST_SECRET")]
     #[arg(hide_env_values = true, requires = "principal")]
     secret: Option<String>,
-    /// File with both, instead: JSON with `principal` and `secret`, as agents have it
+    /// JSON file with `principal` and `secret`, instead of --principal and --secret
     #[arg(long, global = true, value_name = "FILE", env = "HOLDFAST_CREDENTIAL")]
     credential: Option<PathBuf>,
-    /// Authority of the masters' certificates: they are spoken to by TLS
+    /// CA certificate for verifying the masters; enables TLS
     #[arg(long, global = true, value_name = "FILE", env = "HOLDFAST_TLS_CA")]
     tls_ca: Option<PathBuf>,
-    /// Certificate to show to the masters
+    /// Client certificate to present to the masters
     #[arg(long, global = true, value_name = "FILE", env = "HOLDFAST_TLS_CERT")]
     tls_cert: Option<PathBuf>,
-    /// Key of that certificate
+    /// Private key of the client certificate
     #[arg(long, global = true, value_name = "FILE", env = "HOLDFAST_TLS_KEY")]
     tls_key: Option<PathBuf>,
-    /// Form of the answer
+    /// Output format
     #[arg(short, long, global = true, value_enum, default_value = "table")]
     pub(crate) output: Output,
 }
 
 impl Target {
-    /// A client of the masters, and the name in which it asks. `matches` tell where the flags
-    /// are from.
+    /// Returns a client and the caller's principal. `matches` gives the source of each flag.
     pub(crate) fn client(&self, matches: &ArgMatches) -> Result<(Client, Option<String>), Failure> {
         let credential = self.credential(matches)?;
         let known = credential.as_ref().map(|credential| credential.principal.clone());
@@ -58,7 +56,7 @@ impl Target {
     }
 
     fn credential(&self, matches: &ArgMatches) -> Result<Option<Credential>, Failure> {
-        // A name that is typed goes before a file that the environment names.
+        // `--principal` on the command line overrides a credential file from the environment.
         let file = self.credential.as_ref().filter(|file| {
             let is_meant = is_typed(matches, "credential") || !is_typed(matches, "principal");
             is_meant && !file.as_os_str().is_empty()
@@ -75,7 +73,7 @@ impl Target {
         }
     }
 
-    /// Certificates, if any are named.
+    /// Loads the TLS files, if any are given.
     fn tls(&self) -> Result<Option<Tls>, Failure> {
         let files = Files {
             cert: self.tls_cert.clone(),
@@ -97,12 +95,12 @@ impl Target {
     }
 }
 
-/// Whether a flag stands on the command line.
+/// Returns whether a flag was given on the command line.
 pub(crate) fn is_typed(matches: &ArgMatches, name: &str) -> bool {
     matches.value_source(&id(name)) == Some(ValueSource::CommandLine)
 }
 
-/// What `clap` calls the flag.
+/// Returns the clap id of a flag.
 pub(crate) fn id(name: &str) -> String {
     name.replace('-', "_")
 }

@@ -1,6 +1,5 @@
-//! `holdfast apply -f FILE`: several operations as one transaction. The file is the body of
-//! `POST /api/v1/transaction`, in JSON, YAML or TOML; an agent may be named as on the command line.
-//! Must not know what an operation does.
+//! `holdfast apply -f FILE`: submits several operations as one transaction. The file is the body of
+//! `POST /api/v1/transaction` in JSON, YAML or TOML; agent names are resolved to ids.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -19,12 +18,12 @@ const PATH: &str = "/api/v1/transaction";
 const OPERATIONS: &str = "operations";
 const VERSIONS: &str = "if_versions";
 
-/// What the file holds, for `--help`.
+/// Description of the file format, for `--help`.
 const FORM: &str = "\
 The file: {\"operations\": [{\"agent_id\": \"S0\", \"type\": \"RESERVE\",
            \"reserve\": {\"resources\": [...]}}, ...], \"if_versions\": {\"S0\": 12}}
-Each operation is Mesos' Offer.Operation with its agent beside it; the agent is an id, the end of
-one, or a host name. Later operations see what earlier ones make.
+Each operation is Mesos' Offer.Operation plus an agent_id, which is an id, an id suffix or a
+hostname. Each operation sees the results of the earlier ones.
 
 Example: holdfast apply -f changes.json --dry-run";
 
@@ -32,14 +31,14 @@ Example: holdfast apply -f changes.json --dry-run";
 #[derive(Debug, Args)]
 #[command(after_help = FORM)]
 pub(crate) struct Apply {
-    /// File with the operations: JSON, or YAML or TOML when its name ends so; - is standard input
+    /// File of operations: JSON, or YAML or TOML by file extension; - reads standard input
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
     mutation: Mutation,
 }
 
-/// Runs it.
+/// Runs the command.
 pub(crate) async fn run(client: &mut Client, output: Output, apply: Apply) -> Result<(), Failure> {
     let mut body = read(&apply.file)?;
     let agents = agent::all(client).await?;
@@ -60,7 +59,7 @@ fn reserved_roles(body: &Value) -> Vec<&str> {
     roles.flatten().filter_map(Value::as_str).collect()
 }
 
-/// The object that the file holds.
+/// Reads and parses the file.
 fn read(path: &Path) -> Result<Map<String, Value>, Failure> {
     let usage = |what: String| Failure::Usage(format!("--file {}: {what}", path.display()));
     let mut text = String::new();
@@ -81,7 +80,7 @@ fn read(path: &Path) -> Result<Map<String, Value>, Failure> {
     }
 }
 
-/// Puts ids in the place of the names of agents.
+/// Replaces agent names with ids.
 fn resolve(body: &mut Map<String, Value>, agents: &[Value]) -> Result<(), Failure> {
     let id = |name: &str| agent::id(agent::find(agents, name)?).map(str::to_owned);
     for operation in body.get_mut(OPERATIONS).and_then(Value::as_array_mut).into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! `holdfast audit list|verify`: who asked for what, and whether anything is missing.
+//! `holdfast audit list|verify`: lists the audit log and verifies its hash chain.
 
 use std::path::PathBuf;
 
@@ -10,13 +10,13 @@ use crate::cli::listing::{Listing, View};
 use crate::cli::output::{Output, print_data, print_line, text};
 use crate::exit::Failure;
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List the last requests that wanted to change something, also refused ones and dry runs
+    /// List recent mutating requests, including rejected ones and dry runs
     #[command(after_help = "Example: holdfast audit list --limit 100")]
     List(List),
-    /// Check the record of every master link by link, and compare them
+    /// Verify the hash chain of every master's audit log and compare the masters
     #[command(after_help = "Example: holdfast audit verify")]
     Verify(Verify),
 }
@@ -24,10 +24,10 @@ pub(crate) enum Command {
 /// Flags of `audit list`.
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// How many
+    /// Maximum number of entries
     #[arg(long, value_name = "N", default_value_t = 50)]
     limit: u32,
-    /// Instead of the last ones, the first after this entry of the log; to keep them elsewhere
+    /// List the first entries after this log index instead of the latest; useful for export
     #[arg(long, value_name = "INDEX")]
     after: Option<u64>,
     #[command(flatten)]
@@ -37,12 +37,12 @@ pub(crate) struct List {
 /// Flags of `audit verify`.
 #[derive(Debug, Args)]
 pub(crate) struct Verify {
-    /// Check the directory of a master that does not run instead
+    /// Verify the work directory of a stopped master instead
     #[arg(long, value_name = "DIR")]
     work_dir: Option<PathBuf>,
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -103,7 +103,7 @@ fn list(entries: &[Value]) -> Listing {
     }
 }
 
-/// What each master has on record, and whether they agree at the last entry that all of them have.
+/// Verifies each master's audit log, and compares digests at the last entry that all have.
 async fn verify(client: &mut Client, output: Output) -> Result<(), Failure> {
     let masters = client.masters().to_vec();
     let ask = async |query: &str| {
@@ -168,7 +168,7 @@ fn report(
     match answers.iter().find(|(_, answer)| !is_sound(answer)) {
         None => Ok(()),
         Some((place, _)) => Err(Failure::Refused(format!(
-            "{place}: its record has gaps or was changed, or was not shown"
+            "{place}: the audit log has gaps, was modified or could not be read"
         ))),
     }
 }

@@ -1,5 +1,4 @@
-//! `holdfast auth`: what the caller may do, the access control lists of the cluster, and the hash
-//! that takes the place of a secret in a credential file.
+//! `holdfast auth`: checks permissions, shows or replaces the ACLs, and hashes secrets.
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -10,16 +9,16 @@ use crate::cli::mutation::{Mutation, show_dry_run};
 use crate::cli::output::{Output, print, print_data};
 use crate::exit::Failure;
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Say whether the caller may do something
+    /// Check whether the caller is allowed to perform an action
     #[command(name = "can-i", after_help = ACTIONS)]
     CanI(CanI),
-    /// The access control lists in force, or others in their place on every master
+    /// Show the active ACLs, or replace them on all masters
     #[command(after_help = "Example: holdfast auth acls --set acls.json")]
     Acls(Acls),
-    /// Read a secret from standard input and print the hash that takes its place in --credentials
+    /// Read a secret from standard input and print its hash for the --credentials file
     #[command(after_help = "Example: holdfast auth hash < secret.txt")]
     Hash,
 }
@@ -27,19 +26,19 @@ pub(crate) enum Command {
 /// For `--help`.
 const ACTIONS: &str = "\
 An action is a key of the access control lists, such as reserve_resources, update_quotas or
-manage_servers; reserve, unreserve, create, destroy and resize are short for those of resources.
-The object is a role, a principal or a user, as in the lists; without one any is meant.
+manage_servers; reserve, unreserve, create, destroy and resize are short for the resource actions.
+The object is a role, a principal or a user, as in the ACLs; it defaults to any.
 
 Example: holdfast auth can-i reserve ads";
 
 /// Flags of `auth can-i`.
 #[derive(Debug, Args)]
 pub(crate) struct CanI {
-    /// What
+    /// Action to check
     action: String,
-    /// To what
+    /// Role, principal or user that the action applies to
     object: Option<String>,
-    /// Ask about this principal instead; for whoever may see the lists
+    /// Check for this principal instead; requires permission to view the ACLs
     #[arg(long = "as", value_name = "PRINCIPAL")]
     other: Option<String>,
 }
@@ -47,20 +46,20 @@ pub(crate) struct CanI {
 /// Flags of `auth acls`.
 #[derive(Debug, Args)]
 pub(crate) struct Acls {
-    /// File with Mesos' JSON to put in force
+    /// Replace the ACLs with this file, in Mesos' JSON format
     #[arg(long, value_name = "FILE", conflicts_with = "reset")]
     set: Option<std::path::PathBuf>,
-    /// Go back to the lists of each master's --acls
+    /// Revert to each master's --acls file
     #[arg(long)]
     reset: bool,
-    /// Also when the caller may not replace them any more
+    /// Apply even if the caller loses the right to change the ACLs
     #[arg(long, requires = "set")]
     force: bool,
     #[command(flatten)]
     mutation: Mutation,
 }
 
-/// Runs it.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -86,7 +85,7 @@ async fn can_i(client: &mut Client, output: Output, asked: &CanI) -> Result<(), 
     }
 }
 
-/// The question as path and query.
+/// Builds the path and query of the permission check.
 fn question(asked: &CanI) -> String {
     let action = match asked.action.as_str() {
         "reserve" => "reserve_resources",
@@ -119,11 +118,11 @@ async fn acls(client: &mut Client, output: Output, asked: Acls) -> Result<(), Fa
     let accepted = client.execute(&mutation.call("/api/v1/acls", &lists)).await?;
     match mutation.is_dry_run() {
         true => show_dry_run(&accepted.body.unwrap_or_default(), output),
-        false => print("the lists are in force\n"),
+        false => print("ACLs updated\n"),
     }
 }
 
-/// The secret comes by standard input, so that no list of processes shows it.
+/// Reads the secret from standard input, so that it does not appear in the process list.
 fn hash() -> Result<(), Failure> {
     let mut secret = String::new();
     std::io::stdin()

@@ -1,5 +1,4 @@
-//! `holdfast context list|show|use|set|remove`. Changes leave the rest of the file as it is
-//! written, with its comments.
+//! `holdfast context list|show|use|set|remove`. Edits preserve the file's comments and layout.
 
 use std::fs;
 use std::path::Path;
@@ -14,40 +13,40 @@ use crate::cli::listing::Listing;
 use crate::cli::output::{Output, print, print_data, print_line, table, text};
 use crate::exit::Failure;
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// List the contexts
     #[command(after_help = "Example: holdfast context list")]
     List,
-    /// Show the flags that a context keeps
+    /// Show the flags saved in a context
     #[command(after_help = "Example: holdfast context show production")]
     Show {
-        /// Its name [default: the current one]
+        /// Context name [default: the current context]
         name: Option<String>,
     },
-    /// Ask this cluster from now on, when nothing else is said
+    /// Make a context the default for later commands
     #[command(after_help = "Example: holdfast context use production")]
     Use {
-        /// Its name
+        /// Context name
         name: String,
     },
-    /// Keep the flags of this command line under a name: --master, and who asks and how
+    /// Save this command line's --master, identity and TLS flags under a name
     #[command(after_help = "Example: holdfast context set production --master 10.0.0.1:5050 \
                             --tls-ca ca.pem")]
     Set {
-        /// The name
+        /// Context name
         name: String,
     },
-    /// Forget a context; its cluster does not notice
+    /// Delete a context; the cluster is not affected
     #[command(after_help = "Example: holdfast context remove production")]
     Remove {
-        /// Its name
+        /// Context name
         name: String,
     },
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Result<(), Failure> {
     let file = File::read()?;
     match command {
@@ -70,14 +69,14 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
         Command::Set { name } => {
             let mut document = document(&file)?;
             let contexts = document.entry(CONTEXTS).or_insert_with(|| {
-                // Without a line of its own: [context.production] says it all.
+                // Write only `[context.NAME]` headers, without a bare `[context]`.
                 let mut contexts = Table::new();
                 contexts.set_implicit(true);
                 Item::Table(contexts)
             });
             contexts[name.as_str()] = Item::Table(typed(matches)?);
             write(&file.path, &document)?;
-            print_line(&format!("{} keeps {name}; see: holdfast context use", file.path.display()))
+            print_line(&format!("{}: saved {name}; see: holdfast context use", file.path.display()))
         }
         Command::Remove { name } => {
             file.context(&name, "context remove")?;
@@ -89,12 +88,12 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
                 document.remove(CURRENT);
             }
             write(&file.path, &document)?;
-            print_line(&format!("{} has {name} no longer", file.path.display()))
+            print_line(&format!("{}: removed {name}", file.path.display()))
         }
     }
 }
 
-/// A context as a value.
+/// Returns a context as JSON.
 fn kept(file: &File, name: &str) -> Result<Value, Failure> {
     let flags = file.context(name, "context")?.into_iter();
     let flags = flags.map(|(flag, values)| (flag.to_owned(), json!(values.join(","))));
@@ -127,10 +126,10 @@ fn show(output: Output, context: &Value) -> Result<(), Failure> {
     print(&table::render(&["FIELD", "VALUE"], &facts))
 }
 
-/// What the command line says of a cluster, to be kept.
+/// Collects the connection flags on the command line into a TOML table.
 fn typed(matches: &ArgMatches) -> Result<Table, Failure> {
     if is_typed(matches, "secret") {
-        let text = "a context keeps no secret: put it into a file, and name that by --credential";
+        let text = "a context cannot store a secret: put it in a file and use --credential";
         return Err(Failure::Usage(text.to_owned()));
     }
     if !is_typed(matches, "master") {
@@ -144,7 +143,7 @@ fn typed(matches: &ArgMatches) -> Result<Table, Failure> {
             values.map(|value| value.to_string_lossy().into_owned()).collect();
         let is_file = !["master", "principal"].contains(&flag);
         if is_file {
-            // It is to be found from every directory.
+            // Store absolute paths, which work from any directory.
             for value in &mut values {
                 let path = std::path::absolute(&value);
                 let path = path.map_err(|error| Failure::Usage(format!("--{flag}: {error}")))?;

@@ -1,5 +1,4 @@
-//! `holdfast explain reservation|volume|offer`: what each agent says to something that is wanted
-//! and does not come about, with the first check that fails and its numbers.
+//! `holdfast explain reservation|volume|offer`: shows the first failing check on each agent.
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -12,17 +11,17 @@ use crate::cli::output::{Output, text};
 use crate::cli::resource;
 use crate::exit::Failure;
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Say which agents could reserve something, and what is in the way on the others
+    /// Show which agents could make a reservation, and why the others cannot
     #[command(after_help = "Example: holdfast explain reservation --role ads --resources cpus:8")]
     Reservation(Reservation),
-    /// Say which agents could create a volume, and what is in the way on the others
+    /// Show which agents could create a volume, and why the others cannot
     #[command(after_help = "Example: holdfast explain volume --role ads --id v1 --size 512 \
                             --path data")]
     Volume(Volume),
-    /// Say which agents could be offered to a framework, and what is in the way on the others
+    /// Show which agents could be offered to a framework, and why the others cannot
     #[command(after_help = "Example: holdfast explain offer 0001")]
     Offer(Offer),
 }
@@ -48,26 +47,26 @@ pub(crate) struct Volume {
 /// Flags of `explain offer`.
 #[derive(Debug, Args)]
 pub(crate) struct Offer {
-    /// Id of the framework, the end of it, or its name
+    /// Framework id, id suffix or name
     framework: String,
-    /// Only this one of its roles
+    /// Check only this role of the framework
     #[arg(long)]
     role: Option<String>,
     #[command(flatten)]
     place: Place,
 }
 
-/// Which agents are asked, and how their answers are shown.
+/// The agent filter and list flags.
 #[derive(Debug, Args)]
 struct Place {
-    /// Only this agent: its id, the end of it, or its host name
+    /// Check only this agent (id, id suffix or hostname)
     #[arg(long)]
     agent: Option<String>,
     #[command(flatten)]
     view: View,
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -82,7 +81,7 @@ pub(crate) async fn run(
         }
         Command::Volume(Volume { wanted, place }) => {
             let agents = agent::on_record(client).await?;
-            // The disk may be reserved on any of them.
+            // The disk may be reserved on any agent.
             let held: Result<Vec<_>, _> = agents.iter().map(resource::reserved).collect();
             let volume = volume::volume(&held?.concat(), principal, &wanted)?;
             let volumes = resource::wire(&[volume])?;
@@ -113,11 +112,11 @@ pub(crate) async fn run(
     place.view.show(client, output, look).await
 }
 
-/// What is explained.
+/// The subject of an explanation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Subject {
     Operations,
-    /// To a framework, in each of its roles.
+    /// Offers to a framework, in each of its roles.
     Offers,
 }
 

@@ -10,13 +10,13 @@ use crate::cli::output::{Output, print, print_data, print_line, table, text};
 use crate::cli::{resolve, resource};
 use crate::exit::Failure;
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// List the frameworks
     #[command(after_help = "Example: holdfast framework list --sort-by tasks")]
     List {
-        /// Those that were removed lately, too
+        /// Include recently removed frameworks
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -25,7 +25,7 @@ pub(crate) enum Command {
     /// Show one framework with its offers and executors
     #[command(after_help = "Example: holdfast framework inspect 0001")]
     Inspect {
-        /// Id of the framework, the end of it, or its name
+        /// Framework id, id suffix or name
         framework: String,
     },
     /// Remove a framework and kill its tasks; its reservations and volumes stay
@@ -36,16 +36,16 @@ pub(crate) enum Command {
 /// Flags of `framework teardown`.
 #[derive(Debug, Args)]
 pub(crate) struct Teardown {
-    /// Id of the framework, the end of it, or its name
+    /// Framework id, id suffix or name
     framework: String,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
     mutation: Mutation,
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -93,14 +93,14 @@ pub(crate) async fn all(client: &mut Client) -> Result<Vec<Value>, Failure> {
     Ok(frameworks)
 }
 
-/// The framework that `name` means: its id, a unique end of an id, or a unique name.
+/// Finds a framework by id, unique id suffix or unique name.
 pub(crate) fn find<'a>(frameworks: &'a [Value], name: &str) -> Result<&'a Value, Failure> {
     resolve::one("framework", frameworks, "id", name, |id, framework| {
         resolve::is_end(id, name) || framework["name"] == name
     })
 }
 
-/// Removes it. The call has no key: when its answer is lost, a look at the frameworks tells.
+/// Tears down a framework, after confirmation.
 async fn end(
     client: &mut Client,
     output: Output,

@@ -11,22 +11,22 @@ use crate::cli::mutation::{Mutation, confirm};
 use crate::cli::output::Output;
 use crate::exit::Failure;
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List the windows: which machines are out of service when
+    /// List the scheduled maintenance windows
     #[command(after_help = "Example: holdfast maintenance schedule")]
     Schedule(View),
     /// Replace the whole schedule
     #[command(after_help = "Example: holdfast maintenance set -f schedule.json")]
     Set(Set),
-    /// List the machines that drain or are down, and what frameworks said about them
+    /// List draining and down machines, with the frameworks' inverse offer responses
     #[command(after_help = "Example: holdfast maintenance status --watch")]
     Status(View),
-    /// Take machines of the schedule down: their tasks are lost, what is reserved stays
+    /// Take scheduled machines down; their tasks are lost, their reservations remain
     #[command(after_help = "Example: holdfast maintenance start web1.example.org")]
     Start(Machines),
-    /// Bring machines up again; they leave the schedule
+    /// Bring machines back up and remove them from the schedule
     #[command(after_help = "Example: holdfast maintenance stop web1.example.org")]
     Stop(Machines),
 }
@@ -34,7 +34,7 @@ pub(crate) enum Command {
 /// Flags of `maintenance set`.
 #[derive(Debug, Args)]
 pub(crate) struct Set {
-    /// File of the schedule in Mesos' JSON: {"windows": [{"machine_ids": …, "unavailability": …}]}
+    /// Schedule in Mesos' JSON: {"windows": [{"machine_ids": …, "unavailability": …}]}
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -47,15 +47,15 @@ pub(crate) struct Machines {
     /// Machines as the schedule names them: HOSTNAME, IP, or HOSTNAME@IP
     #[arg(required = true, value_name = "MACHINE")]
     machines: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
     mutation: Mutation,
 }
 
-/// The machine of that name: as the schedule has it, because a host may be called by its address;
-/// of one that is not in it, what the name looks like.
+/// Resolves a name to a machine id. The schedule is searched first, because a hostname may look
+/// like an IP address.
 fn machine(known: &[Value], text: &str) -> Value {
     let is_ip = |text: &str| text.parse::<std::net::Ipv4Addr>().is_ok();
     if let Some(machine) = known.iter().find(|machine| name(machine) == text) {
@@ -76,7 +76,7 @@ async fn scheduled(client: &mut Client) -> Result<Vec<Value>, Failure> {
     Ok(windows.iter().flat_map(machines).collect())
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,

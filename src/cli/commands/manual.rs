@@ -1,5 +1,4 @@
-//! `holdfast man`: every command with its flags, as pages for `man`, made of the definitions that
-//! `--help` prints.
+//! `holdfast man`: generates man pages from the same definitions as `--help`.
 
 use std::path::Path;
 use std::{fs, io};
@@ -23,7 +22,7 @@ pub(crate) fn man(dir: &Path) -> Result<(), Failure> {
 /// Every command with its flags.
 pub(crate) fn all() -> Command {
     let mut all = crate::cli::definition();
-    // Hands the flags of all operator commands down. Processes do not have them: they come later.
+    // Propagate the global flags first, so that the processes added below do not get them.
     all.build();
     all.mut_subcommands(|listed| match listed.get_name() {
         "master" => MASTER.command::<master::config::Flags>(),
@@ -38,7 +37,7 @@ pub(crate) fn all() -> Command {
     })
 }
 
-/// Writes the page of a command and those of the commands below it; says how many.
+/// Writes the pages of a command and its subcommands; returns their number.
 fn write(command: &Command, dir: &Path) -> io::Result<usize> {
     let source = concat!("holdfast ", env!("CARGO_PKG_VERSION"));
     let man = Man::new(command.clone()).source(source);
@@ -62,7 +61,7 @@ fn write(command: &Command, dir: &Path) -> io::Result<usize> {
     Ok(count)
 }
 
-/// What stands below the flags in `--help`, line by line as it stands there.
+/// Renders the text after the flags in `--help`, keeping its line breaks.
 fn examples(text: &str) -> Roff {
     let mut section = Roff::new();
     section.control("SH", ["EXAMPLES"]).control("nf", []);
@@ -79,7 +78,7 @@ mod tests {
 
     use super::*;
 
-    /// Checks the examples of a command and of those below it. `words` name it.
+    /// Checks the examples of a command and its subcommands. `words` is the command's path.
     fn check(command: &Command, words: &str) {
         let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         let lines = text.lines().map(|line| line.strip_prefix("Example: ").unwrap_or(line));
@@ -91,7 +90,7 @@ mod tests {
             let typed = example.split([' ', '\'']).filter(|word| !word.is_empty());
             let typed: Vec<&str> = typed.take_while(|word| !["<", ">"].contains(word)).collect();
             let taken = all().try_get_matches_from(&typed).map_err(|error| error.kind());
-            // The file may hold what is missing.
+            // Required flags may come from the config file.
             let is_in_file = typed.contains(&"--config");
             let is_taken = match taken {
                 Ok(_) => true,

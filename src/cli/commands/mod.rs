@@ -1,4 +1,6 @@
-//! Commands.
+//! The operator commands, one module per noun. Each defines its clap arguments and a `run` function
+//! that calls the API through `Client` and prints through `output`. Doc comments on clap items are
+//! the `--help` text.
 
 pub(super) mod agent;
 pub(super) mod apply;

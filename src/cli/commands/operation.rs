@@ -16,13 +16,13 @@ use crate::progress::Progress;
 pub(crate) const PATH: &str = "/api/v1/operations";
 const TRANSACTIONS: &str = "/api/v1/transactions";
 
-/// Pause between two looks at an operation.
+/// Polling interval of `operation wait`.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List operations that are pending or have lately ended
+    /// List pending and recently completed operations
     #[command(after_help = "Example: holdfast operation list --field state=OPERATION_PENDING")]
     List {
         #[command(flatten)]
@@ -30,25 +30,25 @@ pub(crate) enum Command {
         #[command(flatten)]
         view: View,
     },
-    /// Show one operation, or the transaction of that id
+    /// Show one operation or transaction
     #[command(after_help = "Example: holdfast operation inspect 7-1")]
     Inspect {
         /// Id of the operation or transaction
         id: String,
     },
-    /// Wait until the agents have finished an operation or transaction, or failed to
+    /// Wait until an operation or transaction has finished or failed on its agents
     #[command(after_help = "Example: holdfast operation wait 7-1")]
     Wait {
         /// Id of the operation or transaction
         id: String,
-        /// How long
+        /// Maximum time to wait
         #[arg(long, value_name = "DURATION", default_value = "30s")]
         #[arg(value_parser = mutation::duration)]
         timeout: Duration,
     },
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -91,18 +91,18 @@ pub(crate) async fn run(
 async fn find(client: &mut Client, id: &str) -> Result<Value, Failure> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if id.is_empty() || !id.chars().all(is_plain) {
-        return Err(Failure::Usage(format!("'{id}' is no operation id")));
+        return Err(Failure::Usage(format!("'{id}' is not a valid operation id")));
     }
     if let Some(operation) = client.find(&format!("{PATH}/{id}")).await? {
         return Ok(operation);
     }
     let transaction = client.find(&format!("{TRANSACTIONS}/{id}")).await?;
     transaction.ok_or_else(|| {
-        Failure::Refused(format!("no operation or transaction '{id}' is on record any more"))
+        Failure::Refused(format!("no operation or transaction '{id}' found; it may have expired"))
     })
 }
 
-/// Why it failed: the messages of its members, where it is a transaction.
+/// Joins the failure messages of an operation, or of a transaction's members.
 fn reasons(operation: &Value) -> String {
     let members = operation["operations"].as_array().into_iter().flatten();
     let messages = std::iter::once(operation).chain(members).map(|entry| text(&entry["message"]));
@@ -115,7 +115,7 @@ fn state(operation: &Value) -> &str {
     state.split_once('_').map_or(state, |(_, state)| state)
 }
 
-/// The way back, for a state as somebody has typed it.
+/// Expands a state given on the command line: `pending` becomes `OPERATION_PENDING`.
 pub(crate) fn full_state(typed: &str) -> String {
     let state = typed.to_uppercase();
     let is_full = ["OPERATION_", "TRANSACTION_"].iter().any(|prefix| state.starts_with(prefix));

@@ -17,51 +17,51 @@ use crate::exit::Failure;
 use crate::progress::Progress;
 
 const PATH: &str = "/api/v1/purges";
-/// Time between two looks at a purge that is waited for.
+/// Polling interval while waiting for a purge.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Destroy all volumes of a role, and give back its dynamic reservations
+    /// Destroy all volumes of a role and release its dynamic reservations
     #[command(after_help = "Example: holdfast purge role ads --dry-run")]
     Role {
-        /// The role; those below it are left alone
+        /// The role; its child roles are not affected
         #[arg(value_parser = resource::role)]
         role: Role,
         #[command(flatten)]
         start: Start,
     },
-    /// Destroy the volumes that a framework created, and give back what it alone reserved
+    /// Destroy the volumes that a framework created and release what only it reserved
     #[command(after_help = "Example: holdfast purge framework cassandra --wait")]
     Framework {
-        /// Its id, the end of it, or its name; it may have been removed
+        /// Framework id, id suffix or name; the framework may already be removed
         framework: String,
         #[command(flatten)]
         start: Start,
     },
-    /// Give back the reservations that have all of these labels, and destroy their volumes
+    /// Release the reservations that have all of these labels and destroy their volumes
     #[command(after_help = "Example: holdfast purge label env=test --yes")]
     Label {
-        /// A key alone stands for any value
+        /// Labels to match; a key without a value matches any value
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = resource::label)]
         labels: Vec<Label>,
         #[command(flatten)]
         start: Start,
     },
-    /// List purges that run or have ended lately
+    /// List running and recently completed purges
     #[command(after_help = "Example: holdfast purge list")]
     List(View),
-    /// Show what a purge has still to do, and what that waits for
+    /// Show the remaining work of a purge and what blocks it
     #[command(after_help = "Example: holdfast purge inspect 1")]
     Inspect {
-        /// Its number
+        /// Purge number
         number: u64,
     },
-    /// Stop a purge: what it has not ordered away yet stays
+    /// Cancel a purge; objects whose removal has not been ordered yet remain
     #[command(after_help = "Example: holdfast purge cancel 1")]
     Cancel {
-        /// Its number
+        /// Purge number
         number: u64,
         #[command(flatten)]
         mutation: Mutation,
@@ -71,14 +71,14 @@ pub(crate) enum Command {
 /// Flags of the commands that begin a purge.
 #[derive(Debug, Args)]
 pub(crate) struct Start {
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
     mutation: Mutation,
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -115,11 +115,15 @@ impl Start {
             let plan = client.execute(&trial).await?.body.unwrap_or_default();
             objects(&plan)?.print(output)?;
             if self.mutation.is_dry_run() {
-                return if output.is_data() { Ok(()) } else { print("nothing was done\n") };
+                return if output.is_data() {
+                    Ok(())
+                } else {
+                    print("dry run: nothing was changed\n")
+                };
             }
-            mutation::confirm("Purge all this? The data of the volumes is deleted for good.")?;
+            mutation::confirm("Purge these objects? Volume data is deleted permanently.")?;
             if client.execute(&trial).await?.body != Some(plan) {
-                let text = "nothing was done: the list has changed since it was shown";
+                let text = "nothing was purged: the list has changed since it was shown";
                 return Err(Failure::Conflict(text.to_owned()));
             }
         }
@@ -130,7 +134,7 @@ impl Start {
         show(&purge, output)?;
         match purge["state"].as_str().filter(|_| patience.is_some()) {
             Some("RUNNING") => Err(Failure::Unknown(format!(
-                "purge {number} goes on by itself; see: holdfast purge inspect {number}"
+                "purge {number} is still running; see: holdfast purge inspect {number}"
             ))),
             Some("CANCELLED") => Err(Failure::Refused(format!("purge {number} was cancelled"))),
             _ => Ok(()),
@@ -138,10 +142,10 @@ impl Start {
     }
 }
 
-/// The purge once it has ended, or as it stands after this time.
+/// Polls a purge until it ends or `time` has passed, and returns its last state.
 async fn follow(client: &mut Client, number: &Value, time: Duration) -> Result<Value, Failure> {
     let begin = Instant::now();
-    let _progress = Progress::begin(format!("purge {number} runs"));
+    let _progress = Progress::begin(format!("waiting for purge {number}"));
     loop {
         let purge = client.get(&format!("{PATH}/{number}")).await?;
         if purge["state"] != "RUNNING" || begin.elapsed() >= time {
@@ -151,7 +155,8 @@ async fn follow(client: &mut Client, number: &Value, time: Duration) -> Result<V
     }
 }
 
-/// What a framework made names it for longer than the masters list it.
+/// Resolves a framework id. Reservations and volumes are searched first, because they keep the id
+/// of a framework that the masters no longer list.
 async fn framework_id(client: &mut Client, name: &str) -> Result<String, Failure> {
     for path in ["/api/v1/reservations", "/api/v1/volumes"] {
         let made = client.get(&call::query(path, [("framework_id", name), ("limit", "1")])).await?;
@@ -170,8 +175,9 @@ fn show(purge: &Value, output: Output) -> Result<(), Failure> {
     let left = objects(purge)?;
     if left.rows.is_empty() {
         let mut agents = purge["agents"].as_array().into_iter().flatten();
-        return agents
-            .try_for_each(|id| print_line(&format!("ordered, and waiting for {}", text(id))));
+        return agents.try_for_each(|id| {
+            print_line(&format!("removal ordered; waiting for agent {}", text(id)))
+        });
     }
     print("\n")?;
     left.print(output)
@@ -191,7 +197,7 @@ fn list(purges: Value) -> Listing {
     Listing { headers, narrow: 7, rows, json: purges }
 }
 
-/// What a purge does with each thing, or would do.
+/// Lists the action that a purge takes, or would take, for each object.
 fn objects(purge: &Value) -> Result<Listing, Failure> {
     let mut rows = Vec::new();
     for object in purge["objects"].as_array().into_iter().flatten() {

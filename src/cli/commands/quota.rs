@@ -13,17 +13,17 @@ use crate::cli::output::{Output, escape, text};
 use crate::cli::resource;
 use crate::exit::Failure;
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// List the quotas, with what each role consumes
     #[command(after_help = "Example: holdfast quota list")]
     List(View),
-    /// Give a role a quota, in place of the one that it has
+    /// Set the quota of a role, replacing any existing quota
     #[command(after_help = "Example: holdfast quota set ads --guarantee 'cpus:4;mem:1024' \
                             --limit cpus:8")]
     Set(Set),
-    /// Take away the quota of a role
+    /// Remove the quota of a role
     #[command(after_help = "Example: holdfast quota remove ads")]
     Remove(Remove),
 }
@@ -31,16 +31,17 @@ pub(crate) enum Command {
 /// Flags of `quota set`.
 #[derive(Debug, Args)]
 pub(crate) struct Set {
-    /// The role; it lies below no other
+    /// A top-level role
     #[arg(value_parser = resource::role)]
     role: Role,
-    /// What is kept for it, such as cpus:4;mem:1024
+    /// Guaranteed resources, such as cpus:4;mem:1024
     #[arg(long, value_name = "LIST", default_value = "", value_parser = Quantities::parse)]
     guarantee: Quantities,
-    /// What it never exceeds; what is not named is unlimited
+    /// Resource limits; resources that are not listed are unlimited
     #[arg(long, value_name = "LIST", default_value = "", value_parser = limits)]
     limit: Limits,
-    /// Do it even if the role consumes more already, or there is not enough for all guarantees
+    /// Apply even if the role already exceeds the limit, or the guarantees exceed the cluster's
+    /// capacity
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -53,7 +54,7 @@ pub(crate) struct Remove {
     /// The role
     #[arg(value_parser = resource::role)]
     role: Role,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -64,7 +65,7 @@ fn limits(text: &str) -> Result<Limits, InvalidQuantities> {
     Limits::parse(text)
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -85,7 +86,7 @@ pub(crate) async fn run(
         }
         Command::Remove(remove) => {
             if !(remove.yes || remove.mutation.is_dry_run()) {
-                confirm(&format!("Take away the quota of role {}?", remove.role))?;
+                confirm(&format!("Remove the quota of role {}?", remove.role))?;
             }
             let call = json!({"type": "REMOVE_QUOTA",
                 "remove_quota": {"role": remove.role.as_str()}});
@@ -96,7 +97,7 @@ pub(crate) async fn run(
 
 fn update(set: &Set) -> Result<Value, Failure> {
     if set.guarantee.is_empty() && set.limit.0.is_empty() {
-        let text = "nothing is guaranteed or limited; see: holdfast quota remove";
+        let text = "expected --guarantee or --limit; to remove a quota, see: holdfast quota remove";
         return Err(Failure::Usage(text.to_owned()));
     }
     let limits = set.limit.0.iter().map(|(name, amount)| (name.as_str(), *amount));
@@ -163,7 +164,7 @@ fn list(quotas: &Value, roles: &Value) -> Listing {
     Listing { headers: HEADERS.to_vec(), narrow: 4, rows, json: json!(configs) }
 }
 
-/// `cpus:1; mem:0`; a limit of nothing is one.
+/// Formats amounts as `cpus:1; mem:0`. Zeros are kept, because zero is a valid limit.
 fn amounts(scalars: &Value) -> String {
     let entries: Map<String, Value> = scalars.as_object().cloned().unwrap_or_default();
     let texts = entries.iter().map(|(name, scalar)| {

@@ -1,5 +1,5 @@
-//! `holdfast recover`: the work directory of one survivor becomes the whole cluster. Asks no
-//! master: there is none to ask.
+//! `holdfast recover`: turns one surviving master's work directory into a single-member cluster. It
+//! works offline.
 
 use std::collections::BTreeSet;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -15,33 +15,33 @@ use crate::cli::mutation::confirm;
 use crate::cli::output::{Output, escape, print, print_data};
 use crate::exit::{self, Failure};
 
-/// How long a member that should be gone may take to accept a connection.
+/// Connect timeout when checking that the other members are down.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// Flags of `recover`.
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// The directory of the master that is left; of several, the one with the last entry
+    /// Work directory of the surviving master; if several survive, the one with the longest log
     #[arg(long, value_name = "DIR")]
     work_dir: PathBuf,
-    /// Leave out the commands of this entry, which cannot be applied; the last resort
+    /// Skip the commands of this log entry because they cannot be applied; a last resort
     #[arg(long, value_name = "INDEX")]
     skip_entry: Vec<u64>,
-    /// Give up what stands behind damage in the log's journal; `debug log` shows what is kept
+    /// Truncate the journal at the first damaged record; `debug log` shows what is kept
     #[arg(long, requires = "yes", conflicts_with = "dry_run")]
     cut_journal: bool,
-    /// Go on although somebody answers at the address of another member
+    /// Continue even if something is listening at another member's address
     #[arg(long)]
     ignore_members: bool,
-    /// Say what would be kept and lost, and change nothing
+    /// Show what would be kept and lost without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
 
-/// Runs it.
+/// Runs the command.
 pub(crate) async fn run(output: Output, recover: Recover) -> Result<(), Failure> {
     let skip: BTreeSet<LogIndex> = recover.skip_entry.iter().copied().map(LogIndex).collect();
     let survivor = match recover.cut_journal {
@@ -81,8 +81,8 @@ fn may_go_on(recover: &Recover, report: &Report) -> Result<(), Failure> {
         && let Some(left) = report.left_behind.iter().find(|left| answers(&left.peer))
     {
         return Err(Failure::Refused(format!(
-            "master {} answers at {}: stop it, or wipe it and let it join, before the cluster \
-             begins anew without it (or --ignore-members, if it is somebody else)",
+            "master {} answers at {}: stop it, or wipe it and let it join, before recovering \
+             without it (use --ignore-members if that is another process)",
             left.id, left.peer
         )));
     }
@@ -127,7 +127,7 @@ fn text(report: &Report) -> String {
 fn next(report: &Report, recover: &Recover) -> String {
     let dir = recover.work_dir.display();
     format!(
-        "recovered; the report stands in {dir}/recovery.json\n\
+        "recovered; the report is in {dir}/recovery.json\n\
          start master {id} as before, without --peers, then add others: master --join\n",
         id = report.id
     )

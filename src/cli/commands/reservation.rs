@@ -21,10 +21,10 @@ use crate::exit::Failure;
 
 const PATH: &str = "/api/v1/reservations";
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List what is reserved on which agent for whom
+    /// List reservations with their agent and role
     #[command(after_help = "Example: holdfast reservation list --field role=ads --label env=prod")]
     List {
         #[command(flatten)]
@@ -38,17 +38,17 @@ pub(crate) enum Command {
     #[command(after_help = "Example: holdfast reservation create --agent S0 --role ads \
                             --resources 'cpus:1;disk:1024'")]
     Create(Create),
-    /// Begin the time to live of a reservation anew
+    /// Renew a reservation's lease, restarting its time to live
     #[command(after_help = "Example: holdfast reservation renew rsv-3fa4")]
     Renew {
-        /// Id of the reservation, or its first letters (see: reservation list)
+        /// Reservation id or id prefix (see: reservation list)
         id: String,
         #[command(flatten)]
         version: IfVersion,
         #[command(flatten)]
         mutation: Mutation,
     },
-    /// Give reserved resources back
+    /// Unreserve resources
     #[command(after_help = "Example: holdfast reservation delete --agent S0 --role ads \
                             --resources cpus:1")]
     Delete(Delete),
@@ -57,7 +57,7 @@ pub(crate) enum Command {
 /// Flags of `reservation create`.
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Agent: its id, the end of it, or its host name
+    /// Agent id, id suffix (such as S0) or hostname
     #[arg(long)]
     agent: String,
     #[command(flatten)]
@@ -68,24 +68,24 @@ pub(crate) struct Create {
     mutation: Mutation,
 }
 
-/// What is to be reserved for whom.
+/// The resources and role of a new reservation.
 #[derive(Debug, Args)]
 pub(crate) struct Wanted {
-    /// For which role
+    /// Role to reserve for
     #[arg(long, value_parser = resource::role)]
     role: Role,
-    /// What, as in `cpus:1;mem:128`
+    /// Resources to reserve, such as `cpus:1;mem:128`
     #[arg(long, value_name = "TEXT")]
     resources: String,
     /// A label of the reservation; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = resource::label)]
     label: Vec<Label>,
-    /// Give it back after this time, unless it is renewed or holds a volume [default: never]
+    /// Unreserve after this time, unless it is renewed or holds a volume [default: never]
     #[arg(long, value_name = "DURATION", value_parser = ttl)]
     ttl: Option<Label>,
 }
 
-/// A time to live as the label that asks for it.
+/// Converts a time to live into its reservation label.
 fn ttl(text: &str) -> Result<Label, String> {
     if mutation::duration(text)? < TTL_MIN {
         return Err(format!("expected {TTL_MIN:?} or more"));
@@ -110,21 +110,20 @@ impl Wanted {
 /// Flags of `reservation delete`.
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Id of the reservation, or its first letters (see: reservation list); or say which by the
-    /// flags below
+    /// Reservation id or id prefix (see: reservation list); or use --agent and --role
     #[arg(conflicts_with_all = ["agent", "role", "label"])]
     #[arg(required_unless_present_all = ["agent", "role"])]
     id: Option<String>,
-    /// Agent: its id, the end of it, or its host name
+    /// Agent id, id suffix (such as S0) or hostname
     #[arg(long, requires = "role")]
     agent: Option<String>,
     /// Role of the reservation
     #[arg(long, value_parser = resource::role, requires = "agent")]
     role: Option<Role>,
-    /// What, as in `cpus:1;mem:128` [default: all of it that is no volume]
+    /// Resources to unreserve, such as `cpus:1;mem:128` [default: all except volumes]
     #[arg(long, value_name = "TEXT")]
     resources: Option<String>,
-    /// A label of the reservation, where several differ by labels; may be repeated
+    /// Label that selects one of several reservations; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = resource::label)]
     label: Vec<Label>,
     #[command(flatten)]
@@ -133,7 +132,7 @@ pub(crate) struct Delete {
     mutation: Mutation,
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -173,8 +172,8 @@ pub(crate) async fn run(
     }
 }
 
-/// The agent that `reservation delete` means, and what it holds: only that of the reservation
-/// when it is named by its id.
+/// Returns the agent that `reservation delete` targets and its reserved resources, limited to one
+/// reservation if an id was given.
 async fn of_reservation(
     client: &mut Client,
     delete: &Delete,
@@ -197,8 +196,8 @@ async fn by_id(client: &mut Client, id: &str) -> Result<(String, Vec<Held>), Fai
     Ok((agent, resources.map(resource::held).collect::<Result<_, _>>()?))
 }
 
-/// The resources to give back: where no id says which reservation, role, principal and labels must
-/// point at one stack of the agent.
+/// Returns the resources to unreserve. Without an id, the role, principal and labels must select
+/// exactly one reservation stack on the agent.
 fn unwanted(
     held: &[Held],
     principal: Option<&str>,
@@ -219,10 +218,10 @@ fn unwanted(
     let (Some(stack), None) = (stacks.next(), stacks.next()) else {
         return Err(match fitting.is_empty() {
             true => Failure::Refused(
-                "nothing is dynamically reserved there that is no volume".to_owned(),
+                "no matching dynamic reservation has resources outside volumes".to_owned(),
             ),
             false => Failure::Usage(
-                "several reservations of that role differ by principal or labels; say which by \
+                "several reservations of that role differ by principal or labels; select one by \
                  its id (see: holdfast reservation list)"
                     .to_owned(),
             ),

@@ -11,16 +11,16 @@ use crate::cli::output::Output;
 use crate::cli::resource;
 use crate::exit::Failure;
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List roles with a framework, a reservation or an allocation, and the roles above them
+    /// List roles that have a framework, reservation or allocation, and their ancestors
     #[command(after_help = "Example: holdfast role list")]
     List(View),
-    /// Offer what a principal reserved or created in a role to that principal's frameworks alone
+    /// Offer a role's reservations and volumes only to frameworks of the principal that made them
     #[command(after_help = "Example: holdfast role guard ads")]
     Guard(Guard),
-    /// Offer everything of a role to all its frameworks again
+    /// Offer a role's reservations and volumes to all of its frameworks again
     #[command(after_help = "Example: holdfast role unguard ads")]
     Unguard(Guard),
 }
@@ -35,7 +35,7 @@ pub(crate) struct Guard {
     mutation: Mutation,
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -88,7 +88,7 @@ fn list(roles: &[Value]) -> Listing {
     Listing { headers: HEADERS.to_vec(), narrow: 5, rows, json: json!(roles) }
 }
 
-/// A limit of nothing is one.
+/// Formats limits. Zeros are kept, because zero is a valid limit.
 fn limits(limits: &Value) -> String {
     let entries = limits.as_object().into_iter().flatten();
     let texts =

@@ -1,4 +1,5 @@
-//! `holdfast server list|status|add|promote|remove|replace|transfer-leader`: the masters.
+//! `holdfast server list|status|add|promote|remove|replace|transfer-leader`: manages the masters'
+//! membership and leadership.
 
 use std::time::Duration;
 
@@ -14,78 +15,78 @@ use crate::cli::output::{Output, text};
 use crate::exit::Failure;
 use crate::progress::Progress;
 
-/// How long a master may take for a change: a replacement has to catch up.
+/// Timeout of a membership change, which includes the catch-up of a replacement.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often a change is asked for whose answer was lost.
+/// Maximum attempts for a change whose response is lost.
 const ATTEMPTS_MAX: u32 = 3;
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List the members: voters and learners, and how far each one's log is
+    /// List voters and learners with their replication lag
     #[command(after_help = "Example: holdfast server list --watch")]
     List(View),
-    /// Show the masters given and the leader as each sees itself
+    /// Show each master's own view of its role, term and digest
     #[command(after_help = "Example: holdfast server status")]
     Status(View),
-    /// Take a master in as a learner; it runs with --join or is started with an empty --work-dir
+    /// Add a master as a learner; it must be running with --join or an empty --work-dir
     #[command(after_help = "Example: holdfast server add 4 10.0.0.4:6050")]
     Add {
-        /// Its number, never used before in this cluster
+        /// Master id, never used before in this cluster
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
         id: u64,
-        /// Its peer address
+        /// Peer address of the new master
         #[arg(value_name = "HOST:PORT")]
         peer: String,
         #[command(flatten)]
         mutation: Mutation,
     },
-    /// Make a learner that has caught up a voter
+    /// Promote a caught-up learner to voter
     #[command(after_help = "Example: holdfast server promote 4")]
     Promote {
-        /// Its number
+        /// Master id
         id: u64,
         #[command(flatten)]
         mutation: Mutation,
     },
-    /// Let a member go; a leader hands leadership over first
+    /// Remove a member; a leader transfers leadership first
     #[command(after_help = "Example: holdfast server remove 1")]
     Remove {
-        /// Its number
+        /// Master id
         id: u64,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
         mutation: Mutation,
     },
-    /// Put a new master in the place of a member, in one step
+    /// Replace a member with a new master in one step
     #[command(after_help = "Example: holdfast server replace 1 4 10.0.0.4:6050")]
     Replace {
-        /// Who goes
+        /// Id of the master to remove
         old: u64,
-        /// Who comes, or the same number at another address
+        /// Id of the new master, or the same id to change its address
         new: u64,
-        /// The peer address of who comes
+        /// Peer address of the new master
         #[arg(value_name = "HOST:PORT")]
         peer: String,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
         mutation: Mutation,
     },
-    /// Give leadership to another voter
+    /// Transfer leadership to another voter
     #[command(after_help = "Example: holdfast server transfer-leader 2")]
     TransferLeader {
-        /// To whom [default: the one with the longest log]
+        /// Id of the new leader [default: the voter with the longest log]
         to: Option<u64>,
         #[command(flatten)]
         mutation: Mutation,
     },
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -119,11 +120,11 @@ pub(crate) async fn run(
     if mutation.is_dry_run() {
         return mutation.send(client, output, &path, &body, None).await;
     }
-    let progress = Progress::begin(format!("server {verb}: the masters see to it"));
+    let progress = Progress::begin(format!("server {verb}: waiting for the masters"));
     let wait = mutation.patience().unwrap_or_default().max(PATIENCE);
     change(client, &Mutating { wait, ..mutation.call(&path, &body) }).await?;
     drop(progress);
-    // Of whoever leads by now: only the leader knows how the others are.
+    // Ask the current leader, since only it knows the state of the other members.
     members(client, output, &View::default()).await
 }
 
@@ -132,7 +133,7 @@ async fn members(client: &mut Client, output: Output, view: &View) -> Result<(),
     view.show(client, output, look).await
 }
 
-/// Asks for a change, again when the answer is lost: a change that is done already is done.
+/// Requests a change, retrying if the response is lost. Changes are idempotent.
 async fn change(client: &mut Client, call: &Mutating<'_>) -> Result<(), Failure> {
     let mut attempt = 1;
     loop {
@@ -144,7 +145,7 @@ async fn change(client: &mut Client, call: &Mutating<'_>) -> Result<(), Failure>
     }
 }
 
-/// The members as the leader tells of them.
+/// Formats the leader's list of members.
 pub(crate) fn list(members: &Value) -> Listing {
     let rows = members.as_array().into_iter().flatten().map(cells).collect();
     let headers = ["ID", "ROLE", "STATE", "PEER", "ADDRESS", "LAG", "MATCHED"];

@@ -1,5 +1,5 @@
-//! `holdfast snapshot save|inspect|verify|restore`: backups. Only `save` asks the masters, and
-//! `inspect --agents` the agents; the others work where nobody runs.
+//! `holdfast snapshot save|inspect|verify|restore`: backups. Only `save` and `inspect --agents`
+//! need a running cluster.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -17,31 +17,31 @@ use crate::cli::output::{Output, print, print_data, table};
 use crate::exit::{self, Failure};
 use crate::progress::Progress;
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Write everything the masters have agreed on to a file, and verify the file
+    /// Save the committed cluster state to a file and verify it
     #[command(after_help = "Example: holdfast snapshot save monday.snap")]
     Save {
-        /// Where to; an existing file is replaced
+        /// Output file; an existing file is replaced
         file: PathBuf,
     },
-    /// Show what a file holds
+    /// Show the contents of a snapshot file
     #[command(after_help = "Example: holdfast snapshot inspect monday.snap --agents")]
     Inspect {
-        /// The file
+        /// Snapshot file
         file: PathBuf,
-        /// Ask the agents, too, and show which have done more than the file knows
+        /// Also query the agents and show which are ahead of or behind the snapshot
         #[arg(long)]
         agents: bool,
     },
-    /// Check every byte of a file
+    /// Verify the integrity of a snapshot file
     #[command(after_help = "Example: holdfast snapshot verify monday.snap")]
     Verify {
-        /// The file
+        /// Snapshot file
         file: PathBuf,
     },
-    /// Make the work directory of one master out of a file; once for each, with the same --peers
+    /// Create a master's work directory from a snapshot; run for each master with the same --peers
     #[command(after_help = "Example: holdfast snapshot restore monday.snap --id 1 --work-dir m1 \
                             --peers 1=10.0.0.1:6050")]
     Restore(Restore),
@@ -50,16 +50,16 @@ pub(crate) enum Command {
 /// Flags of `snapshot restore`.
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// The file
+    /// Snapshot file
     file: PathBuf,
-    /// The master's number
+    /// Id of this master
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     id: u64,
-    /// Numbers and peer addresses of all masters of the restored cluster
+    /// Ids and peer addresses of all masters of the restored cluster
     #[arg(long, value_name = "1=HOST:PORT,…", value_delimiter = ',', required = true)]
     #[arg(value_parser = peer)]
     peers: Vec<(MasterId, String)>,
-    /// An empty or missing directory
+    /// Work directory to create; must be empty or missing
     #[arg(long, value_name = "DIR")]
     work_dir: PathBuf,
 }
@@ -73,7 +73,7 @@ fn peer(text: &str) -> Result<(MasterId, String), String> {
     parsed.ok_or_else(|| "expected id=host:port".to_owned())
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -81,9 +81,9 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::Save { file } => {
-            let progress = Progress::begin("the leader makes a snapshot");
+            let progress = Progress::begin("waiting for the leader's snapshot");
             let bytes = client.download("/api/v1/snapshot", &progress).await?;
-            progress.say(|| format!("{} is written and verified", file.display()));
+            progress.say(|| format!("writing and verifying {}", file.display()));
             let summary = save(&file, &bytes)?;
             done(output, "saved to", &file, &summary)
         }
@@ -97,14 +97,14 @@ pub(crate) async fn run(
         }
         Command::Verify { file } => {
             let summary = read(&file)?.summary();
-            done(output, "is whole:", &file, &summary)
+            done(output, "is valid:", &file, &summary)
         }
         Command::Restore(restore) => {
             let peers = distinct(restore.peers)?;
-            let progress = Progress::begin(format!("{} is verified", restore.file.display()));
+            let progress = Progress::begin(format!("verifying {}", restore.file.display()));
             let backup = read(&restore.file)?;
             let summary = backup.summary();
-            progress.say(|| format!("{} is made", restore.work_dir.display()));
+            progress.say(|| format!("creating {}", restore.work_dir.display()));
             let restored = backup.restore(MasterId(restore.id), peers, restore.work_dir.clone());
             restored.await.map_err(refused)?;
             done(output, "restored to", &restore.work_dir, &summary)
@@ -120,13 +120,12 @@ fn refused(error: impl std::error::Error) -> Failure {
     Failure::Refused(exit::chain(error))
 }
 
-/// The members, of which no two may have one number or one address.
+/// Collects the peers, rejecting duplicate ids and addresses.
 fn distinct(given: Vec<(MasterId, String)>) -> Result<BTreeMap<MasterId, String>, Failure> {
     let mut peers = BTreeMap::new();
     for (id, address) in given {
         if peers.iter().any(|(other, at)| *other == id || *at == address) {
-            let text =
-                format!("--peers '{id}={address}': its id or its address stands there twice");
+            let text = format!("--peers '{id}={address}': the id or address is listed twice");
             return Err(Failure::Usage(text));
         }
         peers.insert(id, address);
@@ -134,17 +133,17 @@ fn distinct(given: Vec<(MasterId, String)>) -> Result<BTreeMap<MasterId, String>
     Ok(peers)
 }
 
-/// Writes the file under another name, verifies it there, and gives it its own.
+/// Writes to a temporary file, syncs and verifies it, then renames it into place.
 fn save(file: &Path, bytes: &[u8]) -> Result<Summary, Failure> {
     let failed = |error: std::io::Error| Failure::Refused(format!("{}: {error}", file.display()));
     let mut unfinished = file.as_os_str().to_owned();
     unfinished.push(".part");
     let unfinished = PathBuf::from(unfinished);
-    // It holds what the lists let few see.
+    // A snapshot holds data that ACLs restrict, so only the owner may read it.
     let mut options = File::options();
     options.write(true).create(true).truncate(true).mode(0o600);
     let mut part = options.open(&unfinished).map_err(failed)?;
-    // One that was left over keeps its mode.
+    // A leftover file would keep its old mode.
     part.set_permissions(fs::Permissions::from_mode(0o600)).map_err(failed)?;
     part.write_all(bytes).and_then(|()| part.sync_all()).map_err(failed)?;
     let summary = read(&unfinished)?.summary();
@@ -168,15 +167,15 @@ fn done(output: Output, what: &str, at: &Path, summary: &Summary) -> Result<(), 
     ))
 }
 
-/// What one agent says, beside what the file knows of it.
+/// An agent's live state next to its state in the snapshot.
 struct Compared {
     agent: AgentSummary,
-    /// The last order that it has carried out, or why it does not say.
+    /// The last order that the agent applied, or the error of the query.
     applied: Result<u64, String>,
 }
 
 impl Compared {
-    /// What a restore would find.
+    /// Describes how the agent differs from the snapshot.
     fn verdict(&self) -> String {
         let known = self.agent.last_seq.0;
         match &self.applied {
@@ -195,7 +194,7 @@ async fn compare(client: &Client, agents: &[AgentSummary]) -> Vec<Compared> {
         let applied = state.and_then(|state| {
             let is_it = state["id"] == agent.id.as_str();
             let applied = state["applied_seq"].as_u64().filter(|_| is_it);
-            applied.ok_or_else(|| "another agent answers there".to_owned())
+            applied.ok_or_else(|| "a different agent is at this address".to_owned())
         });
         compared.push(Compared { agent: agent.clone(), applied });
     }

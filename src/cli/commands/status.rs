@@ -10,10 +10,10 @@ use crate::cli::resource;
 use crate::cli::watch::Watch;
 use crate::exit::Failure;
 
-/// A master by its address, and what it says of itself or why it does not.
+/// A master's address, and its status or the error of the query.
 type Seen = (String, Result<Value, String>);
 
-/// Runs it.
+/// Runs the command.
 pub(crate) async fn run(client: &mut Client, output: Output, watch: &Watch) -> Result<(), Failure> {
     let look = async |client: &mut Client| {
         let servers = all(client).await;
@@ -23,7 +23,7 @@ pub(crate) async fn run(client: &mut Client, output: Output, watch: &Watch) -> R
         };
         match agents {
             Ok(agents) => text(output, &servers, Some(counts(&agents)?)),
-            // The masters tell why: they are shown first.
+            // Print the masters before the error, since their state explains it.
             Err(failure) => print(&text(output, &servers, None)?).and(Err(failure)),
         }
     };
@@ -59,12 +59,12 @@ pub(crate) fn list(servers: &[Seen]) -> Listing {
     Listing { headers, narrow: HEADERS.len(), rows: rows(servers), json }
 }
 
-/// Every master given, and those that they know of.
+/// Queries the configured masters and the members that they report.
 pub(crate) async fn all(client: &mut Client) -> Vec<Seen> {
     let mut servers = Vec::new();
     for place in 0.. {
         let Some(address) = client.masters().get(place).cloned() else { break };
-        // A master may be given by another name than the one that it goes by.
+        // A master may be configured under a name other than its advertised address.
         if answers(&servers).any(|server| server["advertise"] == *address) {
             continue;
         }
@@ -101,7 +101,7 @@ fn row(address: &str, seen: &Result<Value, String>) -> Vec<String> {
                 server["term"].to_string(),
                 server["applied"].to_string(),
                 match server["quarantine"].is_object() {
-                    true => "(differs, is rebuilt)".to_owned(),
+                    true => "(diverged, rebuilding)".to_owned(),
                     false => digest.chars().take(12).collect(),
                 },
             ]

@@ -10,7 +10,7 @@ use crate::cli::output::{Output, text};
 use crate::cli::resource;
 use crate::exit::Failure;
 
-/// States of tasks that run no longer.
+/// The terminal task states.
 const ENDED: [&str; 8] = [
     "TASK_FINISHED",
     "TASK_FAILED",
@@ -22,16 +22,16 @@ const ENDED: [&str; 8] = [
     "TASK_GONE_BY_OPERATOR",
 ];
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// List the tasks
     #[command(after_help = "Example: holdfast task list --framework 0001")]
     List {
-        /// Only those of this framework: its id, the end of it, or its name
+        /// Only tasks of this framework (id, id suffix or name)
         #[arg(long)]
         framework: Option<String>,
-        /// Those that ended lately, too
+        /// Include recently completed tasks
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -39,7 +39,7 @@ pub(crate) enum Command {
     },
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,

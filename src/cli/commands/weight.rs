@@ -13,13 +13,13 @@ use crate::cli::mutation::Mutation;
 use crate::cli::output::{Output, text};
 use crate::exit::Failure;
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List the weights that were given; other roles weigh 1
+    /// List the configured weights; other roles have weight 1
     #[command(after_help = "Example: holdfast weight list")]
     List(View),
-    /// Give roles a weight: how much more than its neighbours each is due
+    /// Set role weights, which scale each role's fair share relative to its siblings
     #[command(after_help = "Example: holdfast weight set ads=2 web=1.5")]
     Set(Set),
 }
@@ -41,7 +41,7 @@ fn weighted(text: &str) -> Result<(Role, Weight), String> {
     Ok((role, weight))
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,

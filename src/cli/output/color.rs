@@ -1,12 +1,12 @@
-//! Colours of states: what is well, what is on its way, and what somebody has to look at. Every
-//! table has them; `output.rs` takes them out where nobody would see them. Pure.
+//! Colours of states in tables: healthy, in progress or failed. `printable` strips them when the
+//! output is not a terminal.
 
 use comfy_table::Color;
 
 /// The column whose cells have a colour.
 const COLUMN: &str = "STATE";
 
-/// How a state is to be taken; the worst comes last.
+/// The health of a state, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Tone {
     Well,
@@ -14,8 +14,7 @@ enum Tone {
     Wrong,
 }
 
-/// Words of all states that have a colour. What ended as it was meant to, such as a task that was
-/// killed, has none.
+/// The states that have a colour. Intended endings, such as a killed task, have none.
 const WORDS: [(Tone, &[&str]); 3] = [
     (Tone::Well, &["active", "answering", "finished", "leader", "ready", "running"]),
     (
@@ -52,7 +51,7 @@ const WORDS: [(Tone, &[&str]); 3] = [
 
 /// The colour of a cell, if it has one.
 pub(super) fn colour(header: &str, cell: &str) -> Option<Color> {
-    // In brackets stands why there is no value.
+    // A cell in parentheses holds an error in place of a value.
     let is_excuse = cell.starts_with('(') && cell.ends_with(')');
     let tone = match header == COLUMN {
         _ if is_excuse => Tone::Wrong,

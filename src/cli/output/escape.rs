@@ -15,7 +15,7 @@ pub(crate) fn is_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// A value as part of one line: every control character is escaped.
+/// Formats a value for use within one line, escaping every control character.
 pub(crate) fn line(value: impl Display) -> String {
     let text = value.to_string();
     if !text.contains(is_control) {
@@ -26,8 +26,8 @@ pub(crate) fn line(value: impl Display) -> String {
     escaped
 }
 
-/// Output that is laid out already: line feeds, tabs and the colours of tables stay. Values that
-/// may hold a line feed go through [`line`] before they are laid out.
+/// Escapes formatted output, keeping line feeds, tabs and table colours. Values that may contain a
+/// line feed must go through [`line`] first.
 pub(crate) fn page(text: &str) -> Cow<'_, str> {
     let is_layout = |character| matches!(character, '\n' | '\t');
     if !text.contains(|character| is_control(character) && !is_layout(character)) {

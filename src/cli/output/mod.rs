@@ -1,5 +1,9 @@
-//! The four forms of an answer, and standard output. The only place that prints there, and it
-//! escapes control characters (`escape.rs`).
+//! The output formats, and the only code that writes to standard output. All output has its control
+//! characters escaped.
+//!
+//! - `table.rs`: tables
+//! - `color.rs`: colours of states
+//! - `escape.rs`: escaping
 
 mod color;
 pub(crate) mod escape;
@@ -16,12 +20,12 @@ use serde_json::Value;
 use crate::exit::Failure;
 use crate::progress;
 
-/// Form of an answer.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// Columns
+    /// A table, fitted to the terminal
     Table,
-    /// More columns, and nothing cut
+    /// A table with all columns, not truncated
     Wide,
     /// JSON
     Json,
@@ -30,21 +34,21 @@ pub(crate) enum Output {
 }
 
 impl Output {
-    /// Whether it is for programs.
+    /// Returns whether the format is machine-readable.
     pub(crate) fn is_data(self) -> bool {
         matches!(self, Self::Json | Self::Yaml)
     }
 
-    /// A value in this form. One that has no table is JSON for people, too.
+    /// Serializes a value. The table formats fall back to JSON.
     pub(crate) fn data(self, value: &Value) -> Result<String, Failure> {
         match self {
             Self::Table | Self::Wide | Self::Json => Ok(format!("{value:#}\n")),
-            // Begins a document: several may follow one another.
+            // Start with `---`, since `--watch` prints several documents.
             Self::Yaml => match serde_saphyr::to_string(value) {
                 Ok(text) if escape::page(&text) == text => Ok(format!("---\n{text}")),
                 // An escape would change a bare YAML string. JSON is YAML too, and quotes them all.
                 Ok(_) => Ok(format!("---\n{value:#}\n")),
-                Err(error) => Err(Failure::Refused(format!("no YAML can be made of it: {error}"))),
+                Err(error) => Err(Failure::Refused(format!("cannot serialize as YAML: {error}"))),
             },
         }
     }
@@ -59,13 +63,13 @@ pub(crate) fn text(value: &Value) -> String {
     }
 }
 
-/// Prints a value in the form asked for.
+/// Prints a value in the given format.
 pub(crate) fn print_data(output: Output, value: &Value) -> Result<(), Failure> {
     print(&output.data(value)?)
 }
 
-/// The text with control characters escaped. It loses its colours where standard output is no
-/// terminal or `NO_COLOR` is set, and nobody asks for them by `CLICOLOR_FORCE`.
+/// Escapes control characters. Colours are stripped if standard output is not a terminal or
+/// `NO_COLOR` is set, unless `CLICOLOR_FORCE` is set.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     let text = escape::page(text);
     let has_colours = text.contains('\x1b');
@@ -75,7 +79,7 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Prints lines to standard output. A reader that went away is no failure.
+/// Prints to standard output. A closed pipe is not an error.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
     print_for(text).map(drop)
 }
@@ -85,19 +89,19 @@ pub(crate) fn print_line(text: &str) -> Result<(), Failure> {
     print(&(escape::line(text) + "\n"))
 }
 
-/// Whether somebody still reads.
+/// Whether standard output is still open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reader {
     There,
     Gone,
 }
 
-/// Prints lines for a command that goes on for as long as somebody reads.
+/// Prints, and reports a closed pipe so that streaming commands can stop.
 pub(crate) fn print_for(text: &str) -> Result<Reader, Failure> {
     print_raw(&printable(text))
 }
 
-/// Prints text that is [`printable`] already, among this program's own terminal commands.
+/// Prints text that is already escaped and may contain our own terminal commands.
 pub(super) fn print_raw(text: &str) -> Result<Reader, Failure> {
     let write = || {
         let mut out = io::stdout().lock();
@@ -110,7 +114,7 @@ pub(super) fn print_raw(text: &str) -> Result<Reader, Failure> {
     }
 }
 
-/// Size of a terminal, in letters.
+/// Size of a terminal, in characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Screen {
     pub(crate) columns: usize,
@@ -118,13 +122,13 @@ pub(crate) struct Screen {
 }
 
 impl Screen {
-    /// What everybody has.
+    /// The fallback size.
     pub(crate) const SMALLEST: Self = Self { columns: 80, lines: 24 };
 
-    /// That of standard output, when it is one.
+    /// Returns the size of standard output, if it is a terminal.
     pub(crate) fn of_output() -> Option<Self> {
         io::stdout().is_terminal().then(|| match crossterm::terminal::size() {
-            // Some terminals do not say how large they are.
+            // Some terminals report no size.
             Ok((0, _) | (_, 0)) | Err(_) => Self::SMALLEST,
             Ok((columns, lines)) => Self { columns: columns.into(), lines: lines.into() },
         })

@@ -1,5 +1,4 @@
-//! Tables without lines: columns padded with blanks, fit for a terminal and for `awk`. Next:
-//! `tone.rs` (their colours).
+//! Borderless tables with space-padded columns, suitable for terminals and `awk`.
 
 use comfy_table::{Cell, ContentArrangement, Table, presets};
 
@@ -9,8 +8,8 @@ use crate::cli::resolve;
 /// Blanks between two columns.
 const GAP: usize = 2;
 
-/// Renders rows under their headers; ends with a line break. An empty cell shows as `-`, so that
-/// columns can be counted. States have colours: what is printed loses them where nobody sees them.
+/// Renders rows under their headers, with a trailing newline. An empty cell shows as `-`, so that
+/// columns can be counted. States are coloured; `printable` strips the colours if needed.
 pub(crate) fn render<R, C>(headers: &[&str], rows: &[R]) -> String
 where
     R: AsRef<[C]>,
@@ -44,7 +43,7 @@ fn lines(mut table: Table) -> String {
     text
 }
 
-/// Renders names with their values. On a screen, what is too long goes on in the next line.
+/// Renders name-value pairs, wrapping long values on a terminal.
 pub(crate) fn facts(facts: &[[String; 2]], screen: Option<Screen>) -> String {
     let mut table = Table::new();
     table
@@ -56,11 +55,10 @@ pub(crate) fn facts(facts: &[[String; 2]], screen: Option<Screen>) -> String {
     lines(table)
 }
 
-/// Makes a table no wider than that. Ids lose the part that all of a cluster have in common; if
-/// that is not enough, the widest texts are cut, and the first column, which says what a line is
-/// about, last of all. Numbers and headers stay whole.
+/// Fits a table to `columns_max`. Ids are abbreviated first; then the widest cells are truncated,
+/// those of the first column last. Numbers and headers are never truncated.
 pub(crate) fn fit(headers: &[&str], rows: &mut [Vec<String>], columns_max: usize) {
-    // Escapes take room.
+    // Escape first, because escapes add width.
     rows.iter_mut().flatten().for_each(|cell| *cell = escape::line(&cell));
     if columns(&widths(headers, rows, |_| true)) <= columns_max {
         return;
@@ -86,7 +84,7 @@ pub(crate) fn fit(headers: &[&str], rows: &mut [Vec<String>], columns_max: usize
     }
 }
 
-/// How wide each column is, when only these cells count.
+/// Returns each column's width, counting only the cells that `counts` accepts.
 fn widths(headers: &[&str], rows: &[Vec<String>], counts: impl Fn(&str) -> bool) -> Vec<usize> {
     let width = |(place, header): (usize, &&str)| {
         let cells = rows.iter().filter_map(|row| row.get(place)).filter(|cell| counts(cell));
@@ -95,7 +93,7 @@ fn widths(headers: &[&str], rows: &[Vec<String>], counts: impl Fn(&str) -> bool)
     headers.iter().enumerate().map(width).collect()
 }
 
-/// How long the lines are.
+/// Returns the total line width.
 fn columns(widths: &[usize]) -> usize {
     widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1)
 }

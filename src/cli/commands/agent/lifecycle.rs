@@ -15,13 +15,13 @@ use crate::cli::resource;
 use crate::exit::Failure;
 use crate::progress::Progress;
 
-/// How often a drain is looked at.
+/// Polling interval while waiting for a drain.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// Flags of every command about an agent.
 #[derive(Debug, Args)]
 pub(crate) struct Change {
-    /// Id of the agent, the end of it, or its host name
+    /// Agent id, id suffix (such as S0) or hostname
     agent: String,
     #[command(flatten)]
     mutation: Mutation,
@@ -32,25 +32,25 @@ pub(crate) struct Change {
 pub(crate) struct Gone {
     #[command(flatten)]
     change: Change,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
 
 /// Flags of `agent drain`.
 #[derive(Debug, Args)]
-#[command(mut_arg("wait", |wait| wait.help("Wait until nothing is left on it")))]
+#[command(mut_arg("wait", |wait| wait.help("Wait until the agent is drained")))]
 #[command(mut_arg("timeout", |timeout| timeout.default_value("10mins")))]
 pub(crate) struct Drain {
     #[command(flatten)]
     change: Change,
-    /// How long a task may take to end by itself, at most [default: its own policy]
+    /// Upper limit for each task's kill grace period [default: the task's kill policy]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     max_grace_period: Option<Duration>,
-    /// Give the agent up for ever once nothing is left on it
+    /// Permanently remove the agent once it is drained
     #[arg(long)]
     mark_gone: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
@@ -100,7 +100,7 @@ pub(super) async fn gone(
 ) -> Result<(), Failure> {
     let agent = named(client, &command.change.agent).await?;
     if !(command.yes || command.change.mutation.is_dry_run()) {
-        confirm(&format!("Give up agent {} for ever, {}?", text(&agent["id"]), loss(&agent)?))?;
+        confirm(&format!("Permanently remove agent {}, {}?", text(&agent["id"]), loss(&agent)?))?;
     }
     command
         .change
@@ -137,8 +137,8 @@ pub(super) async fn drain(
     if !(command.yes || command.change.mutation.is_dry_run()) {
         let (id, tasks) = (text(&agent["id"]), &agent["tasks"]);
         confirm(&match command.mark_gone {
-            true => format!("Drain agent {id} and give it up for ever, {}?", loss(&agent)?),
-            false => format!("Drain agent {id} and end its {tasks} tasks?"),
+            true => format!("Drain agent {id} and permanently remove it, {}?", loss(&agent)?),
+            false => format!("Drain agent {id} and kill its {tasks} tasks?"),
         })?;
     }
     let mut body = named_by(&agent);
@@ -159,14 +159,13 @@ pub(super) async fn drain(
     Ok(())
 }
 
-/// The part of a call that says which agent it is about.
+/// Builds the `agent_id` part of a call.
 fn named_by(agent: &Value) -> Value {
     json!({"agent_id": {"value": agent["id"]}})
 }
 
 impl Change {
-    /// Makes the call of this type, and shows what the agent is from then on, if somebody wants
-    /// to know.
+    /// Sends the call and, if `output` is given, prints the agent's new state.
     async fn execute(
         &self,
         client: &mut Client,
@@ -175,7 +174,7 @@ impl Change {
         (kind, body, state): (&str, Value, &str),
     ) -> Result<(), Failure> {
         let body = json!({"type": kind, kind.to_lowercase(): body});
-        // The answer never waits for the agent.
+        // The master never waits for the agent on these calls.
         let call = Mutating { wait: Duration::ZERO, ..self.mutation.call("/api/v1", &body) };
         let accepted = client.execute(&call).await?;
         match output {
@@ -200,13 +199,13 @@ fn show(output: Output, id: &str, state: &str) -> Result<(), Failure> {
     }
 }
 
-/// The agent that is meant, whether it is there or not.
+/// Finds an agent in the registry, connected or not.
 async fn named(client: &mut Client, name: &str) -> Result<Value, Failure> {
     let agents = standings(client).await?;
     find(&agents, name).cloned()
 }
 
-/// What goes with an agent.
+/// Describes what is lost if the agent is marked gone.
 fn loss(agent: &Value) -> Result<String, Failure> {
     let forms = agent["total"].as_array().into_iter().flatten();
     let held: Vec<_> = forms.map(resource::held).collect::<Result<_, _>>()?;
@@ -215,14 +214,14 @@ fn loss(agent: &Value) -> Result<String, Failure> {
     Ok(format!("with {} tasks, {reserved} reservations and {volumes} volumes", agent["tasks"]))
 }
 
-/// Waits until nothing is left on an agent; says what it is then.
+/// Waits until an agent is drained, and returns its final state.
 async fn drained(
     client: &mut Client,
     id: &str,
     timeout: Duration,
 ) -> Result<&'static str, Failure> {
     let deadline = Instant::now() + timeout;
-    let progress = Progress::begin(format!("agent {id} drains"));
+    let progress = Progress::begin(format!("agent {id} is draining"));
     loop {
         let agents = standings(client).await?;
         let agent = agents.iter().find(|agent| agent["id"] == id);
@@ -242,9 +241,9 @@ async fn drained(
                 }
             },
         };
-        progress.say(|| format!("agent {id} drains: {left}"));
+        progress.say(|| format!("agent {id} is draining: {left}"));
         if Instant::now() >= deadline {
-            let text = format!("agent {id} still drains after {timeout:?}: {left}");
+            let text = format!("agent {id} is still draining after {timeout:?}: {left}");
             return Err(Failure::Unknown(text));
         }
         tokio::time::sleep(PAUSE).await;

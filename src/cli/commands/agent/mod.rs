@@ -1,5 +1,7 @@
-//! `holdfast agent list|inspect`, and how an agent is named on the command line. Next:
-//! `agent/commands.rs`, `agent/reconcile.rs`.
+//! `holdfast agent list|inspect`, and the resolution of agent names.
+//!
+//! - `lifecycle.rs`: drain, deactivate, reactivate, gone and set-principal
+//! - `reconcile.rs`: resolves differences between an agent's disk and the masters' state
 
 mod lifecycle;
 mod reconcile;
@@ -18,20 +20,20 @@ use crate::exit::Failure;
 
 use self::reconcile::Reconcile;
 
-/// The agents as the masters keep account of them.
+/// The agent registry endpoint.
 pub(crate) const PATH: &str = "/api/v1/agents";
 
-/// Words after `agent` that ask for agents rather than run one.
+/// Subcommands that make `holdfast agent` an operator command rather than the agent process.
 pub(crate) const WORDS: [&str; 8] =
     ["list", "inspect", "drain", "deactivate", "reactivate", "gone", "reconcile", "set-principal"];
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// List the agents
     #[command(after_help = "Example: holdfast agent list --field presence=UNREACHABLE")]
     List {
-        /// Those that were given up, instead
+        /// List agents that were marked gone instead
         #[arg(long)]
         gone: bool,
         #[command(flatten)]
@@ -42,29 +44,29 @@ pub(crate) enum Command {
     /// Show one agent with its resources
     #[command(after_help = "Example: holdfast agent inspect S0")]
     Inspect {
-        /// Id of the agent, the end of it, or its host name
+        /// Agent id, id suffix (such as S0) or hostname
         agent: String,
     },
-    /// Deactivate an agent and end its tasks; its reservations and volumes stay
+    /// Deactivate an agent and kill its tasks; its reservations and volumes remain
     #[command(after_help = "Example: holdfast agent drain S0 --wait")]
     Drain(lifecycle::Drain),
-    /// Offer nothing of an agent any longer; its tasks go on
+    /// Stop offering an agent's resources; its tasks keep running
     #[command(after_help = "Example: holdfast agent deactivate S0")]
     Deactivate(lifecycle::Change),
-    /// Offer an agent again that was deactivated or drained
+    /// Resume offers for a deactivated or drained agent
     #[command(after_help = "Example: holdfast agent reactivate S0")]
     Reactivate(lifecycle::Change),
-    /// Give up an agent for ever, with its tasks, reservations and volumes
+    /// Permanently remove an agent, with its tasks, reservations and volumes
     #[command(after_help = "Example: holdfast agent gone S0 --dry-run")]
     Gone(lifecycle::Gone),
     #[command(after_help = "Example: holdfast agent reconcile S0 --keep")]
     Reconcile(Reconcile),
-    /// Move an agent to another principal: only that one can register it from then on
+    /// Bind an agent to another principal, the only one that may register it from then on
     #[command(after_help = "Example: holdfast agent set-principal S0 rack-2")]
     SetPrincipal(lifecycle::SetPrincipal),
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -98,17 +100,17 @@ pub(crate) async fn run(
     }
 }
 
-/// Every agent on record, there or not, as the masters keep account of it.
+/// Returns the registry entries of all agents, connected or not.
 async fn standings(client: &mut Client) -> Result<Vec<Value>, Failure> {
     client.list(PATH).await
 }
 
-/// Every agent on record, with all that is known of it.
+/// Returns all agents in the registry, with their resources.
 pub(super) async fn on_record(client: &mut Client) -> Result<Vec<Value>, Failure> {
     in_full(client, PATH).await
 }
 
-/// The agents of the list at `path`, there or not, with all that is known of them.
+/// Returns the agents listed at `path`, each merged with its `/slaves` entry.
 async fn in_full(client: &mut Client, path: &str) -> Result<Vec<Value>, Failure> {
     let known = all(client).await?.into_iter().map(|agent| (text(&agent["id"]), agent));
     let mut known: BTreeMap<String, Value> = known.collect();
@@ -127,12 +129,11 @@ async fn in_full(client: &mut Client, path: &str) -> Result<Vec<Value>, Failure>
     Ok(agents)
 }
 
-/// What is told of an agent beside its resources.
+/// Registry fields that are copied into an agent's `/slaves` entry.
 const STANDING: [&str; 6] =
     ["presence", "unreachable_in", "absent_since", "activation", "drain", "status"];
 
-/// In few words: whether it differs from the log, whether it is to be used, and
-/// whether it is there.
+/// Summarizes an agent's sync status, activation and presence.
 fn state(standing: &Value) -> String {
     let there = match standing["presence"].as_str() {
         Some("UNREACHABLE") => Some("unreachable"),
@@ -169,14 +170,14 @@ pub(crate) async fn all(client: &mut Client) -> Result<Vec<Value>, Failure> {
     Ok(agents)
 }
 
-/// The agent that `name` means: its id, a unique end of an id, or a unique host name.
+/// Finds an agent by id, unique id suffix or unique hostname.
 pub(crate) fn find<'a>(agents: &'a [Value], name: &str) -> Result<&'a Value, Failure> {
     resolve::one("agent", agents, "id", name, |id, agent| {
         resolve::is_end(id, name) || agent["hostname"] == name
     })
 }
 
-/// The id of the agent that `name` means. A whole id may be that of one that is gone.
+/// Resolves `name` to an agent id. An unknown full id passes, since the agent may be gone.
 pub(crate) async fn resolve(client: &mut Client, name: &str) -> Result<String, Failure> {
     match find(&all(client).await?, name) {
         Ok(agent) => Ok(id(agent)?.to_owned()),
@@ -187,10 +188,12 @@ pub(crate) async fn resolve(client: &mut Client, name: &str) -> Result<String, F
 
 /// The id of an agent.
 pub(crate) fn id(agent: &Value) -> Result<&str, Failure> {
-    agent["id"].as_str().ok_or_else(|| Failure::Refused("an agent without an id".to_owned()))
+    agent["id"]
+        .as_str()
+        .ok_or_else(|| Failure::Refused("the master lists an agent without an id".to_owned()))
 }
 
-/// Where it listens.
+/// Returns the agent's address.
 pub(crate) fn address(agent: &Value) -> &str {
     agent["pid"].as_str().and_then(|pid| pid.rsplit_once('@')).map_or("", |(_, address)| address)
 }
@@ -253,7 +256,7 @@ async fn inspect(client: &mut Client, agent: &Value, output: Output) -> Result<(
     }
 }
 
-/// How long an agent is waited for, or since when it is not; and how it is drained.
+/// Returns the `inspect` rows for the unreachable timeout, absence and drain settings.
 fn absence(agent: &Value) -> Vec<[String; 2]> {
     let mut facts = Vec::new();
     if let Some(seconds) = agent["unreachable_in"].as_f64() {
@@ -265,7 +268,7 @@ fn absence(agent: &Value) -> Vec<[String; 2]> {
     let drain = &agent["drain"];
     if drain.is_object() {
         let grace = drain["max_grace_secs"].as_f64();
-        let grace = grace.map_or("as each task asks".to_owned(), |secs| format!("{secs} s"));
+        let grace = grace.map_or("per task policy".to_owned(), |secs| format!("{secs} s"));
         let then = if drain["mark_gone"] == true { ", then gone" } else { "" };
         facts.push(["drain".to_owned(), format!("grace {grace}{then}")]);
     }

@@ -1,5 +1,5 @@
-//! `holdfast agent reconcile`: what differs on an agent whose disk is not what the masters know,
-//! and what becomes of each object. Next: `../volume.rs`.
+//! `holdfast agent reconcile`: shows and resolves differences between an agent's disk and the
+//! masters' state.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use crate::cli::output::{Output, escape, print, print_data, print_line};
 use crate::cli::resource;
 use crate::exit::{DETAIL, Failure};
 
-/// How often an agent that is waited for is looked at.
+/// Polling interval while waiting for the agent.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Settle how an agent's disk differs from what the masters know. Nothing on the disk is removed
+/// Resolve differences between an agent's disk and the masters' state; never deletes data
 #[derive(Debug, Args)]
 pub(crate) struct Reconcile {
-    /// Id of the agent, the end of it, or its host name
+    /// Agent id, id suffix (such as S0) or hostname
     agent: String,
     /// Keep the volumes of both sides: adopt what only the agent has, recreate what it is missing
     #[arg(long, conflicts_with = "accept")]
@@ -38,18 +38,18 @@ pub(crate) struct Reconcile {
     recreate: Vec<String>,
     #[command(flatten)]
     mutation: Mutation,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
 
 impl Reconcile {
-    /// The agent as it was named.
+    /// Returns the agent's name as given.
     pub(super) fn agent(&self) -> &str {
         &self.agent
     }
 
-    /// Chooses, or shows what there is to choose when nothing is chosen.
+    /// Submits the chosen resolution, or prints the differences if none was chosen.
     pub(super) async fn run(
         &self,
         client: &mut Client,
@@ -80,14 +80,14 @@ impl Reconcile {
             print(&text(discrepancy)?)?;
             confirm("The masters will forget objects that the agent lacks. Continue?")?;
         }
-        // It names the difference that it settles, so a repeat is refused with or without a key.
+        // The digest identifies the discrepancy, so a repeated call is rejected even without a key.
         let call =
             Mutating { key: Key::None, ..self.mutation.call(&format!("{path}/reconcile"), &body) };
         let answer = client.execute(&call).await?.body.unwrap_or_default();
         if let Some(patience) = self.mutation.patience().filter(|_| !self.mutation.is_dry_run()) {
             let settled = tokio::time::timeout(patience, settled(client, &path)).await;
             let late =
-                format!("committed, but agent {id} has not done all of it after {patience:?}");
+                format!("committed, but agent {id} has not applied all changes after {patience:?}");
             settled.map_err(|_| Failure::Unknown(late))??;
         }
         self.shown(&answer, output)
@@ -112,14 +112,14 @@ impl Reconcile {
             return Ok(());
         }
         print(match (self.mutation.is_dry_run(), answer["is_cut"] == true) {
-            (true, _) => "nothing was done: the call would be accepted\n",
-            (false, true) => "done; more differs than one call names: look at the agent again\n",
+            (true, _) => "dry run: the call would be accepted; nothing was changed\n",
+            (false, true) => "done, but more differences remain: run the command again\n",
             (false, false) => "done: the agent and the masters agree again\n",
         })
     }
 }
 
-/// Waits until the agent at `path` has carried out every order.
+/// Waits until the agent at `path` has no pending orders.
 async fn settled(client: &mut Client, path: &str) -> Result<(), Failure> {
     while client.get(path).await?["pending"].as_u64().is_some_and(|orders| orders > 0) {
         tokio::time::sleep(PAUSE).await;
@@ -127,7 +127,7 @@ async fn settled(client: &mut Client, path: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What differs, for people.
+/// Formats a discrepancy as text.
 pub(super) fn text(discrepancy: &Value) -> Result<String, Failure> {
     let word = |key: &str| escape::line(discrepancy[key].as_str().unwrap_or_default());
     let mut text = format!("{}\n", word("standing"));

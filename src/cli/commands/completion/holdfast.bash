@@ -1,7 +1,7 @@
-# Completes command lines of holdfast in bash. Source it, or put it where bash-completion looks.
+# Bash completion for holdfast. Source this file, or install it for bash-completion.
 
 _holdfast() {
-    # Bash breaks words at : and =, too. Only a blank ends a word here.
+    # Bash also splits words at : and =. Rejoin them, so that only whitespace ends a word.
     local rest=${COMP_LINE:0:COMP_POINT} words=() word place
     for ((place = 0; place <= COMP_CWORD; place++)); do
         if ((place == 0)) || [[ $rest == [[:space:]]* ]]; then
@@ -13,12 +13,12 @@ _holdfast() {
         words[${#words[@]} - 1]+=$word
         rest=${rest#"$word"}
     done
-    # The one that is typed, unless that is another name for it.
+    # Run the program as typed, unless it is an alias.
     local found IFS=$'\n' program
     program=$(type -P -- "$1") || program=holdfast
     found=($("$program" __complete "${words[@]}" 2>/dev/null))
     found=("${found[@]%%$'\t'*}")
-    # What bash replaces begins behind the last : or =.
+    # Bash replaces only the text after the last : or =.
     word=${words[${#words[@]} - 1]}
     COMPREPLY=("${found[@]#"${word%"${word##*[:=]}"}"}")
     if [[ ${#found[@]} == 1 && ${found[0]} == *[/=] ]]; then

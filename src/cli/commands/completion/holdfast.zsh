@@ -1,8 +1,8 @@
 #compdef holdfast
-# Completes command lines of holdfast in zsh. Source it, or put it as _holdfast into your $fpath.
+# Zsh completion for holdfast. Source this file, or install it as _holdfast in your $fpath.
 
 _holdfast() {
-    # The one that is typed, unless that is another name for it.
+    # Run the program as typed, unless it is an alias.
     local program=$words[1] line value
     local -a before=("${(@)words[1,CURRENT-1]}") found folders
     whence -p -- $program >/dev/null || program=holdfast

@@ -1,6 +1,5 @@
-//! Names and ids that only the cluster knows, for the shell that completes one. The cluster is the
-//! one that the line so far would ask. Whoever waits for a key does not wait long: when nobody
-//! answers at once, nothing is offered and nothing is said.
+//! Completes ids and names by querying the cluster that the command line addresses. If no master
+//! responds within 500 ms, it silently offers nothing.
 
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -16,13 +15,13 @@ use crate::cli::output::{escape, text};
 use crate::cli::{resolve, take};
 use crate::exit::Failure;
 
-/// How long a master may take.
+/// Timeout of the query.
 const DEADLINE: Duration = Duration::from_millis(500);
 
-/// Any master may answer, with what it has; more than these nobody reads.
+/// A stale read, which any master can serve, with a bounded result.
 const QUERY: &str = "?consistency=stale&limit=1000";
 
-/// What an argument names.
+/// The kind of object that an argument names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Noun {
     Agent,
@@ -35,7 +34,7 @@ enum Noun {
     Volume,
 }
 
-/// Arguments that name something there is, and the command that they belong to; none is any.
+/// Completable arguments as (command, argument, kind). An empty command matches all.
 const NAMED: [(&str, &str, Noun); 15] = [
     ("", "agent", Noun::Agent),
     ("", "context", Noun::Context),
@@ -54,10 +53,10 @@ const NAMED: [(&str, &str, Noun); 15] = [
     ("volume shrink", "id", Noun::Volume),
 ];
 
-/// Something there is: by which names it may be called, the handiest first, and what it is.
+/// An object's names, shortest first, and its description.
 type Entry = (Vec<String>, String);
 
-/// Lets arguments that name something ask for it. `words` are the line so far.
+/// Attaches completers to the arguments in `NAMED`. `words` is the command line so far.
 pub(super) fn attach(command: Command, words: &[String]) -> Command {
     attach_below(command, "", &Arc::from(asking(words)))
 }
@@ -82,7 +81,7 @@ fn attach_below(command: Command, path: &str, asking: &Arc<[String]>) -> Command
     })
 }
 
-/// A command line that asks the same cluster as the one that is being typed.
+/// Builds a command line with the same connection flags as the one being typed.
 fn asking(words: &[String]) -> Vec<String> {
     let target = Target::augment_args(Command::new("target"));
     let is_known = |word: &str| {
@@ -95,7 +94,7 @@ fn asking(words: &[String]) -> Vec<String> {
     while let Some(word) = words.next() {
         if is_known(word) {
             line.push(word.clone());
-            // All of them have a value.
+            // Every global flag takes a value.
             if !word.contains('=') {
                 line.extend(words.next().cloned());
             }
@@ -105,7 +104,7 @@ fn asking(words: &[String]) -> Vec<String> {
     line
 }
 
-/// What begins as `typed` does.
+/// Returns the candidates that start with `typed`.
 fn candidates(noun: Noun, asking: &[String], typed: &str) -> Vec<CompletionCandidate> {
     let mut found: Vec<(String, String)> = Vec::new();
     for (names, meaning) in entries(noun, asking).unwrap_or_default() {

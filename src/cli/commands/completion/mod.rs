@@ -1,6 +1,5 @@
-//! `holdfast completion`: the scripts that shells complete command lines with, and the answer that
-//! these get from this program at each press of the key. Commands and flags come from the
-//! definitions that `--help` prints. Next: `completion/live.rs` (what only the cluster knows).
+//! `holdfast completion`: prints the shell scripts and answers their completion requests. Commands
+//! and flags come from the clap definitions; `live.rs` fetches ids from the cluster.
 
 mod live;
 
@@ -12,7 +11,7 @@ use super::manual;
 use crate::cli::output::{escape, print};
 use crate::exit::Failure;
 
-/// The word behind `holdfast` with which the scripts ask; not for users.
+/// The hidden subcommand that the scripts call.
 pub(crate) const ASK: &str = "__complete";
 
 /// Prints the script for a shell.
@@ -21,7 +20,7 @@ pub(crate) fn script(shell: Shell) -> Result<(), Failure> {
         Shell::Bash => print(include_str!("holdfast.bash")),
         Shell::Zsh => print(include_str!("holdfast.zsh")),
         Shell::Fish => print(include_str!("holdfast.fish")),
-        // These know commands and flags only.
+        // Other shells get static completion of commands and flags only.
         other => {
             let mut script = Vec::new();
             clap_complete::generate(other, &mut manual::all(), "holdfast", &mut script);
@@ -30,8 +29,8 @@ pub(crate) fn script(shell: Shell) -> Result<(), Failure> {
     }
 }
 
-/// Prints what may stand in the place of the last of `words`, a line each, with what it means
-/// behind a tab. The first one is the program itself.
+/// Prints the candidates for the last of `words`, one per line, each with a tab and a description.
+/// The first word is the program name.
 pub(crate) fn complete(words: &[String]) -> Result<(), Failure> {
     let Some((typed, _)) = words.split_last() else { return Ok(()) };
     let mut command = live::attach(manual::all(), words);
@@ -42,9 +41,9 @@ pub(crate) fn complete(words: &[String]) -> Result<(), Failure> {
         let value = candidate.get_value().to_string_lossy();
         let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
         let help = help.lines().next().unwrap_or_default();
-        // Flags would bury the few words that are looked for, until one is begun.
+        // Offer flags only after a dash, or they would bury the other candidates.
         let is_wanted = typed.starts_with('-') || !value.starts_with('-');
-        // An escaped name would name nothing.
+        // Skip names with control characters: once escaped, they would not match.
         let is_wanted = is_wanted && !value.contains(escape::is_control);
         is_wanted.then(|| format!("{value}\t{}\n", escape::line(help)))
     });

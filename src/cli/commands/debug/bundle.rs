@@ -1,6 +1,5 @@
-//! `holdfast debug bundle`: what somebody needs who helps from afar, in one archive: how the
-//! cluster and each master stand, metrics, versions, flags, and the end of each log. What cannot be
-//! had is named in it, with the reason. Next: `secrets.rs`.
+//! `holdfast debug bundle`: collects cluster state, metrics, versions, flags and log tails into one
+//! archive. Anything that cannot be fetched is listed with the reason.
 
 use std::collections::BTreeMap;
 use std::fs::{OpenOptions, Permissions};
@@ -23,13 +22,13 @@ use crate::cli::output::{Output, print_data, print_line};
 use crate::exit::{DETAIL, Failure};
 use crate::progress::Progress;
 
-/// How much of a log is taken: its end.
+/// Maximum size of the tail taken from each log.
 const LOG_BYTES_MAX: u64 = 4 << 20;
 
 /// The folder in the archive.
 const FOLDER: &str = "holdfast-bundle";
 
-/// What the leader is asked, and how the answers are called.
+/// Leader endpoints and their file names in the archive.
 const OF_CLUSTER: [(&str, &str); 10] = [
     ("/api/v1/servers", "members.json"),
     ("/api/v1/agents", "agents.json"),
@@ -43,7 +42,7 @@ const OF_CLUSTER: [(&str, &str); 10] = [
     ("/state-summary", "summary.json"),
 ];
 
-/// What each master and agent is asked beside its log.
+/// Endpoints fetched from each master and agent, with their file names.
 const OF_EACH: [(&str, &str); 4] = [
     ("/version", "version.json"),
     ("/flags", "flags.json"),
@@ -51,30 +50,29 @@ const OF_EACH: [(&str, &str); 4] = [
     ("/metrics/snapshot", "metrics.json"),
 ];
 
-/// Write what support needs into one archive, without secrets: how the cluster and each master
-/// stand, metrics, versions, flags, logs
+/// Collect cluster state, metrics, versions, flags and logs into an archive, with secrets redacted
 #[derive(Debug, Args)]
 pub(crate) struct Bundle {
-    /// The archive (.tar.gz); only its owner can read it
+    /// Output file (.tar.gz), readable only by its owner
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
-    /// Ask this agent, too: its id, the end of it, or its host name; may be repeated
+    /// Also collect from this agent (id, id suffix or hostname); may be repeated
     #[arg(long)]
     agent: Vec<String>,
 }
 
-/// Runs it.
+/// Runs the command.
 pub(super) async fn run(
     client: &mut Client,
     output: Output,
     bundle: &Bundle,
 ) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::Refused(format!("{}: {error}", bundle.out.display()));
-    // A place that cannot be written to is found out at once.
+    // Open the output first, to fail early if it is not writable.
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
     let mut out = options.open(&bundle.out).map_err(failed)?;
-    // It may have been there for everybody.
+    // An existing file may have been world-readable.
     out.set_permissions(Permissions::from_mode(0o600)).map_err(failed)?;
 
     let mut gathered = Gathered::new(client);
@@ -107,7 +105,7 @@ pub(super) async fn run(
     gathered.tell(output, bundle)
 }
 
-/// Id and address of the agent that `name` means.
+/// Resolves `name` to an agent's id and address.
 async fn place(client: &mut Client, name: &str) -> Result<(String, String), Failure> {
     let agents = agent::all(client).await?;
     let agent = agent::find(&agents, name)?;
@@ -119,7 +117,7 @@ fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// What goes into the archive by its name there, and what could not be had.
+/// The collected files by name, and the ones that could not be fetched.
 struct Gathered {
     files: BTreeMap<String, String>,
     missing: BTreeMap<String, String>,
@@ -130,13 +128,13 @@ struct Gathered {
 impl Gathered {
     fn new(client: &Client) -> Self {
         let secrets = Secrets::new(client.credential());
-        let progress = Progress::begin("everybody is asked");
+        let progress = Progress::begin("collecting");
         Self { files: BTreeMap::new(), missing: BTreeMap::new(), secrets, progress }
     }
 
-    /// Takes an answer in, without its secrets.
+    /// Adds a response with its secrets redacted, or records the error.
     fn add(&mut self, name: String, answer: Result<Vec<u8>, String>) {
-        self.progress.say(|| format!("{name} is here"));
+        self.progress.say(|| format!("collected {name}"));
         let answer = match answer {
             Ok(answer) => answer,
             Err(reason) => {
@@ -154,7 +152,7 @@ impl Gathered {
         self.files.insert(name, text);
     }
 
-    /// Asks about the cluster as a whole. Gives the addresses of the masters.
+    /// Collects the cluster-wide files and returns the masters' addresses.
     async fn cluster(&mut self, client: &mut Client) -> Vec<String> {
         let examined = doctor::examine(client).await;
         let (masters, report) = match examined {
@@ -166,7 +164,7 @@ impl Gathered {
         for (path, name) in OF_CLUSTER {
             let name = format!("cluster/{name}");
             if let Some(reason) = &no_leader {
-                // It was waited for once.
+                // Do not wait for a leader again.
                 self.add(name, Err(reason.clone()));
                 continue;
             }
@@ -179,7 +177,7 @@ impl Gathered {
         masters
     }
 
-    /// Asks one master or agent. `own` is what only its kind has.
+    /// Collects from one master or agent. `own` is the endpoint specific to its kind.
     async fn process(
         &mut self,
         client: &Client,
@@ -201,7 +199,7 @@ impl Gathered {
             let said = json!({"file": out, "files": count, "missing": self.missing});
             return print_data(output, &said);
         }
-        print_line(&format!("{out}: {count} files; look through them before you give them away"))?;
+        print_line(&format!("{out}: {count} files; review them before sharing"))?;
         for (name, reason) in &self.missing {
             print_line(&format!("{DETAIL}missing: {name}: {reason}"))?;
         }
@@ -209,9 +207,9 @@ impl Gathered {
     }
 }
 
-/// The last lines of a log that a master or an agent shows.
+/// Fetches the tail of a master's or agent's log.
 async fn end_of_log(client: &Client, address: &str, log: &str) -> Result<Vec<u8>, String> {
-    // Without an offset only the size is told, in its place.
+    // Without an offset, the response gives the file size in `offset`.
     let size = client.get_at(address, &query("/files/read", [("path", log)])).await?;
     let size = size["offset"].as_u64().unwrap_or_default();
     let begin = size.saturating_sub(LOG_BYTES_MAX);
@@ -223,7 +221,7 @@ async fn end_of_log(client: &Client, address: &str, log: &str) -> Result<Vec<u8>
         text.push_str(part["data"].as_str().unwrap_or_default());
         offset += READ_BYTES_MAX;
     }
-    // The first line is whole only where the log begins.
+    // Drop the partial first line.
     let cut = if begin > 0 { text.find('\n').map_or(0, |end| end + 1) } else { 0 };
     Ok(text.split_off(cut).into_bytes())
 }

@@ -1,5 +1,5 @@
-//! `holdfast debug log|state|bundle`: what stands in a work directory that no master has open, one
-//! JSON value a line; and all that helps somebody else to find a fault. Next: `debug/bundle.rs`.
+//! `holdfast debug log|state|bundle`: dumps a stopped master's log or state as JSON lines, or
+//! collects a support bundle (`bundle.rs`) with secrets redacted (`secrets.rs`).
 
 mod bundle;
 mod secrets;
@@ -15,29 +15,29 @@ use crate::cli::client::Client;
 use crate::cli::output::{Output, print};
 use crate::exit::{self, Failure};
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// The entries of the log, and before them whose it is and how far it reaches
+    /// Dump a stopped master's log entries, after a header with its identity and log range
     #[command(after_help = "Example: holdfast debug log --work-dir m1 --from 100")]
     Log {
-        /// The directory of a master that does not run
+        /// Work directory of a stopped master
         #[arg(long, value_name = "DIR")]
         work_dir: PathBuf,
-        /// The first entry
+        /// First log index to dump
         #[arg(long, value_name = "INDEX", default_value_t = 0)]
         from: u64,
-        /// The last entry
+        /// Last log index to dump
         #[arg(long, value_name = "INDEX", default_value_t = u64::MAX, hide_default_value = true)]
         to: u64,
     },
-    /// The state, as rows of a snapshot
+    /// Dump a stopped master's state as snapshot rows
     #[command(after_help = "Example: holdfast debug state --work-dir m1")]
     State {
-        /// The directory of a master that does not run
+        /// Work directory of a stopped master
         #[arg(long, value_name = "DIR")]
         work_dir: PathBuf,
-        /// After this entry [default: the last one known to be committed]
+        /// Dump the state as of this log index [default: the last index known to be committed]
         #[arg(long, value_name = "INDEX")]
         at: Option<u64>,
     },
@@ -45,7 +45,7 @@ pub(crate) enum Command {
     Bundle(bundle::Bundle),
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,

@@ -1,6 +1,5 @@
-//! Takes secrets out of what is given away. What looks like one is taken for one: a line that lost
-//! a harmless word still helps, a password that got out does not come back. Must not know where a
-//! text is from.
+//! Redacts secrets from a support bundle. It errs on the side of redacting too much, because a
+//! leaked password cannot be taken back.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,16 +8,16 @@ use serde_json::Value;
 
 use crate::cli::client::Credential;
 
-/// What stands in the place of a secret.
+/// The replacement for a secret.
 const REMOVED: &str = "<removed>";
 
-/// Words in the names of what nobody else may know.
+/// Words that mark a field name as secret.
 const WORDS: [&str; 6] = ["secret", "password", "passwd", "token", "authorization", "private_key"];
 
-/// Secrets by their form, with what is left of the place.
+/// Patterns of secrets, each with the part of the match to keep.
 const FORMS: [(&str, &str); 5] = [
     (r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----", ""),
-    // A hash that a password can be guessed by.
+    // A password hash allows offline guessing.
     (r"\$argon2[a-z]*\$[A-Za-z0-9$=,+/.]+", ""),
     (r#"(?i)(authorization\W+(?:basic|bearer)\s+)[^\s"',\\]+"#, "${1}"),
     // `secret: x`, `"secret":"x"`, `secret=Some("x")`, and the like inside of a text.
@@ -31,19 +30,19 @@ const FORMS: [(&str, &str); 5] = [
     (r#"([\w.-]+:)[^\s"'@]+@"#, "${1}"),
 ];
 
-/// Knows secrets when it sees them.
+/// Finds and redacts secrets.
 pub(super) struct Secrets {
     forms: Vec<(Regex, String)>,
-    /// The caller's own, in each way that it may be written.
+    /// The caller's secret, in plain and Basic-encoded form.
     own: Vec<String>,
 }
 
 impl Secrets {
-    /// Those that have a form, and that of the caller.
+    /// Creates a redactor for the known patterns and the caller's secret.
     pub(super) fn new(caller: Option<&Credential>) -> Self {
         let forms = FORMS.iter().map(|(form, left)| {
             let end = if form.ends_with('@') { "@" } else { "" };
-            (Regex::new(form).expect("a constant"), format!("{left}{REMOVED}{end}"))
+            (Regex::new(form).expect("the patterns are valid"), format!("{left}{REMOVED}{end}"))
         });
         let own = caller.filter(|caller| !caller.secret.is_empty()).map(|caller| {
             let basic = STANDARD.encode(format!("{}:{}", caller.principal, caller.secret));
@@ -52,7 +51,7 @@ impl Secrets {
         Self { forms: forms.collect(), own: own.into_iter().flatten().collect() }
     }
 
-    /// The text without them.
+    /// Returns `text` with secrets redacted.
     pub(super) fn removed(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for own in &self.own {
@@ -64,7 +63,7 @@ impl Secrets {
         text
     }
 
-    /// Takes them out of all texts in a value, and whatever is named as one.
+    /// Redacts all strings in `value`, and all fields whose name marks them as secret.
     pub(super) fn remove(&self, value: &mut Value) {
         match value {
             Value::String(text) => *text = self.removed(text),

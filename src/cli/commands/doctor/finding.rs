@@ -1,5 +1,4 @@
-//! What is wrong with a cluster, judged by what its masters say, and what to do about it. Asks
-//! nobody.
+//! The checks of `holdfast doctor`: pure functions from the masters' responses to findings.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,18 +7,18 @@ use serde_json::{Value, json};
 
 use crate::cli::output::text;
 
-/// Entries that a master may lack while it keeps up.
+/// Maximum replication lag of a healthy master, in entries.
 const LAG_MAX: u64 = 10_000;
-/// A quarter of the shortest election timeout: the masters themselves warn beyond it.
+/// Maximum p99 fsync time in seconds: a quarter of the shortest election timeout.
 const FSYNC_MAX: f64 = 0.075;
 /// Seconds of round trip between masters beyond which callers notice it.
 const ROUND_TRIP_MAX: f64 = 0.05;
-/// Seconds by which clocks may differ before people are confused by what they read.
+/// Maximum clock skew in seconds.
 const CLOCKS_MAX: f64 = 1.0;
-/// Agents that a finding names.
+/// Maximum number of agents named in a finding.
 const NAMED_MAX: usize = 5;
 
-/// What was seen of a cluster.
+/// The data gathered from a cluster.
 #[derive(Debug, Default)]
 pub(super) struct Picture {
     pub(super) masters: Vec<Master>,
@@ -29,25 +28,25 @@ pub(super) struct Picture {
     pub(super) agents: Vec<Value>,
 }
 
-/// One master that was asked.
+/// The result of querying one master.
 #[derive(Debug)]
 pub(super) struct Master {
     pub(super) address: String,
-    /// What it says of itself, or why it does not.
+    /// Its `/api/v1/server` response, or the error.
     pub(super) answer: Result<Value, String>,
     pub(super) round_trip: Option<Duration>,
     /// Seconds by which its clock is ahead of this machine's.
     pub(super) clock_ahead: Option<f64>,
 }
 
-/// Whether something has to be done.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Weight {
     Wrong,
     Note,
 }
 
-/// One thing that was found.
+/// A problem or note, with advice.
 #[derive(Debug)]
 pub(super) struct Finding {
     pub(super) weight: Weight,
@@ -79,21 +78,21 @@ impl Picture {
         self.masters.iter().filter_map(|master| master.answer.as_ref().ok())
     }
 
-    /// What a master says to somebody who may not ask: it is no silence.
+    /// Returns a 401 or 403 error, which must not be reported as an unreachable master.
     pub(super) fn refusal(&self) -> Option<&str> {
         let mut reasons = self.masters.iter().filter_map(|master| master.answer.as_ref().err());
         let refusal = reasons.find(|why| ["(401)", "(403)"].iter().any(|code| why.contains(code)));
         refusal.map(String::as_str)
     }
 
-    /// The leader that the newest term knows of.
+    /// Returns the leader reported with the highest term.
     pub(super) fn leader(&self) -> Option<&Value> {
         let knowing = self.servers().filter(|server| server["leader"].is_object());
         knowing.max_by_key(|server| server["term"].as_u64()).map(|server| &server["leader"])
     }
 }
 
-/// Everything that is worth saying, what is wrong first.
+/// Runs all checks; problems come before notes.
 pub(super) fn all(picture: &Picture) -> Vec<Finding> {
     let masters = picture.masters.iter();
     let mut findings: Vec<Finding> =
@@ -113,14 +112,13 @@ fn of_master(master: &Master, members: &[Value]) -> Vec<Finding> {
     let server = match &master.answer {
         Ok(server) => server,
         Err(_) if is_stranger(&master.address, members) => {
-            let what = format!("{} does not answer, and is no member", master.address);
-            let advice = "take it out of --master or HOLDFAST_MASTER";
+            let what = format!("{} does not answer, and is not a member", master.address);
+            let advice = "remove it from --master or HOLDFAST_MASTER";
             return vec![Finding::note(what, advice)];
         }
         Err(reason) => {
             let what = format!("{} does not answer: {reason}", master.address);
-            let advice = "start it; if it is lost, put another in its place: holdfast server \
-                          replace";
+            let advice = "start it; if it is lost, replace it: holdfast server replace";
             return vec![Finding::wrong(what, advice)];
         }
     };
@@ -128,26 +126,26 @@ fn of_master(master: &Master, members: &[Value]) -> Vec<Finding> {
     let mut findings = Vec::new();
     if server["disk_full"] == true {
         let what = format!("the disk of {name} is full");
-        findings.push(Finding::wrong(what, "make room where its --work-dir is"));
+        findings.push(Finding::wrong(what, "free space on the disk of its --work-dir"));
     }
     if let Some(seconds) = server["disk_stalled_seconds"].as_f64() {
         let what = format!("the disk of {name} has not answered for {seconds:.0} s");
-        findings.push(Finding::wrong(what, "look at the kernel's log and the storage below"));
+        findings.push(Finding::wrong(what, "check the kernel log and the storage device"));
     }
     if let Some(seconds) = server["fsync_p99_seconds"].as_f64().filter(|p99| *p99 > FSYNC_MAX) {
         let milliseconds = seconds * 1000.0;
-        let what = format!("one in 100 writes of {name} takes {milliseconds:.0} ms or longer");
-        let advice = "give its --work-dir a faster disk, or one that nobody else writes to";
+        let what = format!("at p99, an fsync on {name} takes {milliseconds:.0} ms");
+        let advice = "move its --work-dir to a faster or dedicated disk";
         findings.push(Finding::wrong(what, advice));
     }
     if server["quarantine"].is_object() {
-        let what = format!("the state of {name} differs from that of the majority, and is rebuilt");
+        let what = format!("the state of {name} differs from the majority's and is being rebuilt");
         findings.push(Finding::wrong(what, "test the memory and the disk of its machine"));
     }
     findings
 }
 
-/// Whether the cluster knows the addresses of all its members, and this is none of them.
+/// Returns whether all members' addresses are known and `address` is not one of them.
 fn is_stranger(address: &str, members: &[Value]) -> bool {
     let is_another =
         |member: &Value| member["advertise"].as_str().is_some_and(|advertise| advertise != address);
@@ -158,12 +156,12 @@ fn leadership(picture: &Picture) -> Option<Finding> {
     let Some(leader) = picture.leader() else {
         let advice = "a majority of the masters has to run and to reach each other at their peer \
                       addresses";
-        return Some(Finding::wrong("nobody leads".to_owned(), advice));
+        return Some(Finding::wrong("there is no leader".to_owned(), advice));
     };
     let apart = picture.servers().find(|server| server["leader"]["id"] != leader["id"])?;
     let what = format!("master {} does not follow master {}", apart["id"], leader["id"]);
-    let advice = "an election is over within a second: ask again, then look at the line between \
-                  them and at its log";
+    let advice = "an election takes under a second: retry, then check the network between them \
+         and the master's log";
     Some(Finding::wrong(what, advice))
 }
 
@@ -171,11 +169,11 @@ fn of_member(member: &Value) -> Option<Finding> {
     let (id, peer) = (&member["id"], text(&member["peer"]));
     if member["answering"] == false {
         let what = format!("the leader does not reach master {id} at {peer}");
-        return Some(Finding::wrong(what, "start it, or open the way to that port"));
+        return Some(Finding::wrong(what, "start it, or check the firewall for that port"));
     }
     if let Some(lag) = member["lag"].as_u64().filter(|lag| *lag > LAG_MAX) {
         let what = format!("master {id} is {lag} entries behind");
-        return Some(Finding::wrong(what, "wait; if the number grows, look at its disk"));
+        return Some(Finding::wrong(what, "wait; if the number grows, check its disk"));
     }
     (member["role"] == "learner").then(|| {
         let what = format!("master {id} is a learner and has no vote");
@@ -211,9 +209,9 @@ fn slowest_link(picture: &Picture) -> Option<Finding> {
 fn voters(members: &[Value]) -> Option<Finding> {
     let count = members.iter().filter(|member| member["role"] == "voter").count();
     let what = match count {
-        1 => "there is one voter: the cluster stops with it".to_owned(),
+        1 => "there is one voter: the cluster stops if it fails".to_owned(),
         2 | 4 | 6 | 8 => {
-            format!("there are {count} voters, which bear no more losses than {} would", count - 1)
+            format!("there are {count} voters, which tolerate no more failures than {}", count - 1)
         }
         _ => return None,
     };
@@ -226,12 +224,12 @@ fn clocks(masters: &[Master]) -> Option<Finding> {
     let last = ahead.reduce(f64::max)?;
     if last - first > CLOCKS_MAX {
         let what = format!("the clocks of the masters differ by {:.1} s", last - first);
-        return Some(Finding::wrong(what, "let chrony or ntpd set the clocks of all machines"));
+        return Some(Finding::wrong(what, "synchronize all clocks with chrony or ntpd"));
     }
     (first.abs() > CLOCKS_MAX).then(|| {
         let what =
             format!("this machine's clock differs from the masters' by {:.1} s", first.abs());
-        Finding::note(what, "let chrony or ntpd set it")
+        Finding::note(what, "synchronize it with chrony or ntpd")
     })
 }
 
@@ -245,11 +243,14 @@ fn versions(picture: &Picture) -> Option<Finding> {
     }
     let server = picture.servers().find(|server| server["level"] != server["level_known"])?;
     let (level, known) = (&server["level"], &server["level_known"]);
-    let what = format!("feature level {level} is in force, and the masters know {known}");
-    Some(Finding::note(what, "it rises when every master has said so: look for one that is away"))
+    let what = format!("feature level {level} is active, but the masters support {known}");
+    Some(Finding::note(
+        what,
+        "the level rises once every master reports support: check for an offline master",
+    ))
 }
 
-/// The end of an agent's id, by which commands know it.
+/// Returns the id suffix that commands accept.
 fn short(id: &str) -> &str {
     id.rsplit('-').next().unwrap_or(id)
 }
@@ -273,12 +274,12 @@ fn agents(agents: &[Value]) -> impl Iterator<Item = Finding> {
         |agent: &Value| agent["unavailable"].as_array().is_some_and(|lost| !lost.is_empty());
     let found = [
         named(&is_absent).map(|names| {
-            let advice = "start them; one that never comes back: holdfast agent gone";
-            Finding::wrong(format!("agents that are not there: {names}"), advice)
+            let advice = "start them; to remove one permanently: holdfast agent gone";
+            Finding::wrong(format!("agents that are not connected: {names}"), advice)
         }),
         named(&is_regressed).map(|names| {
-            let what = format!("agents whose disks are not what the masters know: {names}");
-            Finding::wrong(what, "see how, and settle it: holdfast agent reconcile")
+            let what = format!("agents whose disks differ from the masters' state: {names}");
+            Finding::wrong(what, "inspect and resolve the differences: holdfast agent reconcile")
         }),
         named(&lacks).map(|names| {
             let what = format!("agents that cannot use some of their volumes: {names}");
@@ -322,7 +323,7 @@ mod tests {
         }
     }
 
-    /// What is found after a change to a healthy cluster is this alone.
+    /// Checks that a change to a healthy cluster yields exactly this finding.
     #[track_caller]
     fn check(weight: Weight, what: &str, change: impl FnOnce(&mut Picture)) {
         let mut picture = healthy();
@@ -352,7 +353,7 @@ mod tests {
         check(Weight::Wrong, "m2:5050 does not answer: refused", |picture| {
             picture.masters[1].answer = Err("refused".to_owned());
         });
-        check(Weight::Note, "gone:5050 does not answer, and is no member", |picture| {
+        check(Weight::Note, "gone:5050 does not answer, and is not a member", |picture| {
             let (address, answer) = ("gone:5050".to_owned(), Err("refused".to_owned()));
             let silent = Master { address, answer, round_trip: None, clock_ahead: None };
             picture.masters.push(silent);
@@ -370,7 +371,7 @@ mod tests {
         closed.masters[1].answer = Err("401 Unauthorized. (401)\n  next: log in".to_owned());
         assert!(closed.refusal().is_some());
         let nobody = Picture::default();
-        assert!(all(&nobody)[0].what.contains("nobody leads"));
+        assert!(all(&nobody)[0].what.contains("there is no leader"));
     }
 
     #[test]
@@ -399,14 +400,14 @@ mod tests {
             picture.members[1]["lag"] = json!(20_000);
         });
         check(Weight::Note, "2 voters", |picture| drop(picture.members.pop()));
-        check(Weight::Wrong, "not there: S0", |picture| {
+        check(Weight::Wrong, "not connected: S0", |picture| {
             picture.agents[0]["presence"] = json!("AWAY");
         });
         check(Weight::Wrong, "S0, S0, S0, S0, S0 and 2 more", |picture| {
             picture.agents[0]["connected"] = json!(false);
             picture.agents = vec![picture.agents[0].clone(); 7];
         });
-        check(Weight::Wrong, "not what the masters know: S0", |picture| {
+        check(Weight::Wrong, "differ from the masters' state: S0", |picture| {
             picture.agents[0]["discrepancy"] = json!({});
         });
         check(Weight::Wrong, "some of their volumes: S0", |picture| {

@@ -1,5 +1,5 @@
-//! `holdfast doctor`: asks every master and the leader, shows what they say of themselves, and
-//! names what is wrong. What is wrong is decided in `doctor/finding.rs`.
+//! `holdfast doctor`: queries every master, prints their status and reports problems. `finding.rs`
+//! holds the checks.
 
 mod finding;
 
@@ -12,13 +12,13 @@ use crate::cli::client::Client;
 use crate::cli::output::{Output, escape, print, print_data, table};
 use crate::exit::Failure;
 
-/// How often each master is asked: the first time a connection has to be made, too.
+/// Requests per master; the first one also pays for the connection.
 const ROUNDS: usize = 5;
 
-/// Width of a terminal that everybody has.
+/// Width at which findings are wrapped.
 const COLUMNS: usize = 80;
 
-/// Runs it.
+/// Runs the command.
 pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failure> {
     let picture = look(client).await?;
     let findings = finding::all(&picture);
@@ -39,12 +39,12 @@ pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failu
             let (masters, agents) = (picture.masters.len(), picture.agents.len());
             print(&format!("all is well (masters: {masters}, agents: {agents})\n"))
         }
-        (1, Some(_)) => Err(Failure::Refused("something is wrong".to_owned())),
-        (count, Some(_)) => Err(Failure::Refused(format!("{count} things are wrong"))),
+        (1, Some(_)) => Err(Failure::Refused("found 1 problem".to_owned())),
+        (count, Some(_)) => Err(Failure::Refused(format!("found {count} problems"))),
     }
 }
 
-/// The same for somebody who reads it later, and the addresses of the masters.
+/// Returns the masters' addresses and the JSON report, for the support bundle.
 pub(super) async fn examine(client: &mut Client) -> Result<(Vec<String>, Value), Failure> {
     let picture = look(client).await?;
     let report = report(&picture, &finding::all(&picture));
@@ -57,7 +57,7 @@ fn report(picture: &Picture, findings: &[Finding]) -> Value {
     json!({"masters": masters, "findings": findings})
 }
 
-/// Asks the masters that were given, those that they name, and the leader about all.
+/// Queries the configured masters, the members that they report, and the leader's lists.
 async fn look(client: &mut Client) -> Result<Picture, Failure> {
     let mut picture = Picture::default();
     ask_all(client, &mut picture, client.masters().to_vec()).await;
@@ -85,10 +85,10 @@ fn list(answer: Value) -> Vec<Value> {
     }
 }
 
-/// Asks those of these masters that were not asked yet.
+/// Queries those of `addresses` that have not been queried yet.
 async fn ask_all(client: &Client, picture: &mut Picture, addresses: Vec<String>) {
     for address in addresses {
-        // A master may be given by another name than the one that it goes by.
+        // A master may be configured under a name other than its advertised address.
         let is_known = |master: &Master| {
             let says = master.answer.as_ref().is_ok_and(|answer| answer["advertise"] == *address);
             says || master.address == address
@@ -100,7 +100,7 @@ async fn ask_all(client: &Client, picture: &mut Picture, addresses: Vec<String>)
     }
 }
 
-/// Asks one master several times. The fastest round tells most of its clock.
+/// Queries one master several times. The fastest round trip gives the best clock estimate.
 async fn ask(client: &Client, address: String) -> Master {
     let mut trips = Vec::new();
     let mut answer = Err(String::new());
@@ -142,7 +142,7 @@ fn cells(master: &Master) -> Vec<String> {
         return cells;
     };
     let text = |key: &str| crate::cli::output::text(&server[key]);
-    // The sum makes zero of minus zero.
+    // Adding zero turns -0 into 0.
     let clock = |ahead: f64| format!("{:+}", (ahead * 1000.0).round() + 0.0);
     vec![
         text("id"),
@@ -166,17 +166,17 @@ fn json(master: &Master) -> Value {
     })
 }
 
-/// What was found, and below it what to do.
+/// Formats a finding, with its advice below it.
 fn text(finding: &Finding) -> String {
     let begin = match finding.weight {
-        Weight::Wrong => "wrong: ",
+        Weight::Wrong => "error: ",
         Weight::Note => "note:  ",
     };
     let (what, advice) = (escape::line(&finding.what), escape::line(&finding.advice));
     format!("{}{}", wrapped(begin, &what), wrapped("       ", &advice))
 }
 
-/// Lines that fit a terminal; the further ones begin below the text of the first.
+/// Wraps `text` after a prefix, with a hanging indent.
 fn wrapped(begin: &str, text: &str) -> String {
     let mut lines = String::new();
     let mut line = begin.to_owned();
@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn lines_fit_a_terminal() {
         let text = ["word"; 40].join(" ");
-        let lines = wrapped("wrong: ", &text);
+        let lines = wrapped("error: ", &text);
         assert!(lines.lines().all(|line| line.len() <= COLUMNS), "{lines}");
         assert!(lines.lines().skip(1).all(|line| line.starts_with("       word")), "{lines}");
         assert_eq!(lines.split_whitespace().count(), 41);

@@ -1,5 +1,4 @@
-//! An event as a line for people: its place, when, what happened, to what, and in which way.
-//! Next: `../framework.rs`.
+//! Formats an event as one line: cursor, time, type, object and details.
 
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use serde_json::Value;
 use crate::cli::output::text;
 use crate::cli::resource;
 
-/// The line, without its end.
+/// Formats an event, without a trailing newline.
 pub(super) fn of(event: &Value) -> String {
     let kind = event["type"].as_str().unwrap_or("UNKNOWN");
     let (object, details) = about(kind, &event[kind.to_lowercase()]);
@@ -18,13 +17,13 @@ pub(super) fn of(event: &Value) -> String {
     format!("{place:<10} {time} {kind:<20} {object}  {details}").trim_end().to_owned()
 }
 
-/// Time of the day in UTC, of a second of Unix time.
+/// Formats Unix seconds as a UTC time of day.
 pub(crate) fn clock(second: u64) -> String {
     let second = second % 86_400;
     format!("{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60)
 }
 
-/// What it happened to, and how that is now.
+/// Returns the event's object and details.
 fn about(kind: &str, body: &Value) -> (String, String) {
     match kind {
         "TASK_ADDED" => {

@@ -1,5 +1,5 @@
-//! `holdfast events`: what happens in the cluster, a line each, for as long as somebody reads. It
-//! goes on at the next leader behind the last event that it has told. Next: `events/line.rs`.
+//! `holdfast events`: prints one line per event (formatted by `line.rs`). After a failover it
+//! resumes on the new leader from the last printed event.
 
 mod line;
 
@@ -16,26 +16,26 @@ use crate::cli::client::Client;
 use crate::cli::output::{Output, Reader, escape, print_for};
 use crate::exit::Failure;
 
-/// The first place to begin at: from now on.
+/// The default cursor: only new events.
 const NOW: &str = "now";
 /// Largest record that is read.
 const RECORD_BYTES_MAX: usize = 64 << 20;
-/// How long a master may say nothing: a few heartbeats.
+/// Idle timeout of the stream: a few heartbeat intervals.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
-/// How long nobody may lead.
+/// How long to wait for a leader.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Pause before the next attempt.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What to follow.
+/// Flags of `events`.
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Begin behind this entry of the log, or behind the event of this place
+    /// Start after this log index (57) or event cursor (57-3) [default: now]
     #[arg(long, value_name = "INDEX", default_value = NOW, hide_default_value = true)]
     after: String,
 }
 
-/// Tells events until the reader goes.
+/// Prints events until standard output closes.
 pub(crate) async fn run(client: &Client, output: Output, events: Events) -> Result<(), Failure> {
     let is_plain =
         |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
@@ -54,7 +54,7 @@ pub(crate) async fn run(client: &Client, output: Output, events: Events) -> Resu
                 }
                 silent_since = Instant::now();
             }
-            // An election is short, and nothing is lost by it.
+            // Wait out an election; the cursor ensures that no event is lost.
             Err(Failure::NoLeader(_)) if silent_since.elapsed() < PATIENCE => {}
             Err(failure) => return Err(failure),
         }
@@ -62,7 +62,7 @@ pub(crate) async fn run(client: &Client, output: Output, events: Events) -> Resu
     }
 }
 
-/// Tells one stream until it ends. `after` moves with it.
+/// Prints one stream until it ends, advancing the cursor `after`.
 async fn follow(
     mut stream: Response,
     output: Output,

@@ -1,6 +1,5 @@
-//! `holdfast top`: the cluster on one screen, as long as somebody looks. One small read for each
-//! interval, and a terminal gets only what has changed: it works over a slow line. What is shown
-//! is made in `top/seen.rs`.
+//! `holdfast top`: a live view of the cluster. It makes one small read per interval and redraws
+//! only what changed, so it works over slow links. `model.rs` builds the screen.
 
 mod model;
 
@@ -22,21 +21,21 @@ use crate::cli::watch::interval;
 use crate::exit::Failure;
 
 const PATH: &str = "/api/v1/overview";
-/// From when on an answer is late.
+/// Delay after which the screen is marked as stale.
 const LATE: Duration = Duration::from_secs(2);
 
-/// An answer, and when it came.
+/// A response and its arrival time.
 type Look = (Instant, Result<Value, Failure>);
 
 /// Flags of `top`.
 #[derive(Debug, Args)]
 pub(crate) struct Top {
-    /// How often to look
+    /// Refresh interval
     #[arg(long, value_name = "INTERVAL", default_value = "2s", value_parser = interval)]
     interval: Duration,
 }
 
-/// Runs it until a key ends it.
+/// Runs until the user quits.
 pub(crate) async fn run(client: &mut Client, top: &Top) -> Result<(), Failure> {
     if !(io::stdin().is_terminal() && io::stdout().is_terminal()) {
         let text = "top needs a terminal; see also: holdfast status --watch";
@@ -45,7 +44,7 @@ pub(crate) async fn run(client: &mut Client, top: &Top) -> Result<(), Failure> {
     client.be_quiet();
     let mut terminal = ratatui::try_init().map_err(|error| failed(&error))?;
     let (tell, looks) = channel(1);
-    // A key is heard while an answer is on its way.
+    // Poll concurrently, so that keys work while a request is pending.
     let ended = tokio::select! {
         () = look(client, top.interval, tell) => Ok(()),
         ended = show(&mut terminal, looks) => ended,
@@ -58,7 +57,7 @@ fn failed(error: &io::Error) -> Failure {
     Failure::Refused(format!("terminal: {error}"))
 }
 
-/// Asks again and again, for as long as somebody takes the answers.
+/// Polls the overview until the receiver is dropped.
 async fn look(client: &mut Client, interval: Duration, tell: Sender<Look>) {
     loop {
         let answer = ask(client, &tell).await;
@@ -72,19 +71,19 @@ async fn look(client: &mut Client, interval: Duration, tell: Sender<Look>) {
     }
 }
 
-/// One answer. While it is late, the screen says that it shows the past.
+/// Fetches the overview, marking the screen as stale if the response is late.
 async fn ask(client: &mut Client, tell: &Sender<Look>) -> Result<Value, Failure> {
     let mut asking = pin!(client.get(PATH));
     if let Ok(answer) = tokio::time::timeout(LATE, &mut asking).await {
         return answer;
     }
-    let late = Failure::NoLeader("no leader answers; this is what was seen last".to_owned());
-    // That nobody looks any more is noticed with the answer.
+    let late = Failure::NoLeader("no leader answers; showing the last known state".to_owned());
+    // A dropped receiver is noticed at the next send.
     drop(tell.send((Instant::now(), Err(late))).await);
     asking.await
 }
 
-/// Draws what was seen last, until a key ends it.
+/// Draws the latest data until the user quits.
 async fn show(terminal: &mut DefaultTerminal, mut looks: Receiver<Look>) -> Result<(), Failure> {
     let (mut seen, mut keys) = (Seen::default(), EventStream::new());
     loop {
@@ -100,7 +99,7 @@ async fn show(terminal: &mut DefaultTerminal, mut looks: Receiver<Look>) -> Resu
             },
             event = keys.next() => match event {
                 Some(Ok(Event::Key(key))) if is_end(key) => return Ok(()),
-                // Also when the terminal has another size: it is drawn anew.
+                // Any other event, such as a resize, triggers a redraw.
                 Some(Ok(_)) => {}
                 Some(Err(error)) => return Err(failed(&error)),
                 None => return Ok(()),
@@ -109,7 +108,7 @@ async fn show(terminal: &mut DefaultTerminal, mut looks: Receiver<Look>) -> Resu
     }
 }
 
-/// The terminal hands Ctrl-C over like any other key.
+/// Returns whether `key` quits. In raw mode, Ctrl-C arrives as a key.
 fn is_end(key: KeyEvent) -> bool {
     let is_control = key.modifiers.contains(KeyModifiers::CONTROL);
     match key.code {

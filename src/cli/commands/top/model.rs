@@ -1,5 +1,4 @@
-//! What `top` has seen of the cluster, and the text that it makes of that. Asks nobody, and knows
-//! no terminal but its width. Next: `../table.rs`.
+//! The state of `top` and its rendering as text. It does no I/O.
 
 use std::time::Instant;
 
@@ -15,21 +14,21 @@ use crate::cli::output::{Output, Screen, escape, text};
 use crate::cli::{resolve, resource};
 use crate::exit::Failure;
 
-/// Roles that get a line: the events below want some room, too.
+/// Maximum number of role rows, to leave space for events.
 const ROLES_MAX: usize = 8;
 
-/// The last answer, and what two of them tell together.
+/// The latest overview, and the rate derived from the last two.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     overview: Value,
     at: Option<Instant>,
     operations_per_second: Option<f64>,
-    /// Why there is nothing newer.
+    /// The error of the last refresh, if it failed.
     trouble: Option<String>,
 }
 
 impl Seen {
-    /// Takes an answer in. What was seen before stays while there is none.
+    /// Records a response. On an error the previous data is kept.
     pub(super) fn take(&mut self, at: Instant, answer: Result<Value, Failure>) {
         let overview = match answer {
             Ok(overview) => overview,
@@ -42,7 +41,7 @@ impl Seen {
         (self.overview, self.at, self.trouble) = (overview, Some(at), None);
     }
 
-    /// How many operations ended since the last answer, if the same leader counted them.
+    /// Returns completed operations per second, if the leader has not changed.
     fn rate(&self, at: Instant, overview: &Value) -> Option<f64> {
         if leader(&self.overview)?["id"] != leader(overview)?["id"] {
             return None;
@@ -53,14 +52,14 @@ impl Seen {
         (seconds > 0.0 && count >= 0.0).then(|| count / seconds)
     }
 
-    /// The whole screen. What finds no room below is left out.
+    /// Renders the screen. The terminal cuts off lines that do not fit.
     pub(super) fn text(&self, columns: usize) -> Text<'static> {
         let mut lines = Vec::new();
         if let Some(trouble) = &self.trouble {
             lines.push(Line::from(escape::line(trouble.replace('\n', " "))).red());
         }
         if self.at.is_none() {
-            lines.push(Line::from("looking for the leader (q: end)"));
+            lines.push(Line::from("looking for the leader (q: quit)"));
             return lines.into();
         }
         lines.extend(self.summary().map(escape::line).map(Line::from));
@@ -68,7 +67,7 @@ impl Seen {
             lines.push(Line::default());
             let screen = Screen { columns, ..Screen::SMALLEST };
             let table = listing.text(Output::Table, Some(screen)).unwrap_or_default();
-            // The terminal is drawn by a library that knows colours of its own only.
+            // Ratatui does not interpret ANSI colour codes.
             let table = strip_str(&table).to_string();
             let mut table = table.lines().map(|line| Line::from(line.to_owned()));
             lines.extend(table.next().map(|headers| headers.bold()));
@@ -89,7 +88,7 @@ impl Seen {
             .map(|state| format!("{} {state}", overview["agents"][state]));
         [
             format!(
-                "leader {leader}, term {}, entry {} (q: end)",
+                "leader {leader}, term {}, entry {} (q: quit)",
                 number("term"),
                 number("applied")
             ),
@@ -116,7 +115,7 @@ impl Seen {
         Listing { headers: vec!["ROLE", "RESERVED"], narrow: 2, rows, json: Value::Null }
     }
 
-    /// The newest first: the oldest ones find no room.
+    /// Lists events newest first, so that the oldest are cut off.
     fn events(&self) -> Listing {
         let events = self.overview["events"].as_array().into_iter().flatten().rev();
         let cells = |event: &Value| {
@@ -152,7 +151,7 @@ mod tests {
 
     const COLUMNS: u16 = 80;
 
-    /// What a terminal of 80 columns shows.
+    /// Renders the model on a test terminal of 80 columns.
     fn screen(seen: &Seen, lines: u16) -> Vec<String> {
         let mut terminal = Terminal::new(TestBackend::new(COLUMNS, lines)).unwrap();
         let text = seen.text(COLUMNS.into());
@@ -184,11 +183,11 @@ mod tests {
     #[test]
     fn one_screen() {
         let (mut seen, begin) = (Seen::default(), Instant::now());
-        assert_eq!(screen(&seen, 1), ["looking for the leader (q: end)"]);
+        assert_eq!(screen(&seen, 1), ["looking for the leader (q: quit)"]);
         seen.take(begin, Ok(overview(1, 100)));
         seen.take(begin + Duration::from_secs(2), Ok(overview(1, 125)));
         let expected = "\
-leader 1 at 10.0.0.1:5050, term 7, entry 1042 (q: end)
+leader 1 at 10.0.0.1:5050, term 7, entry 1042 (q: quit)
 operations: 12.5 per second, 4 pending
 agents: 2 active, 0 deactivated, 1 away, 0 unreachable
 

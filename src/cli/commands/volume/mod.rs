@@ -1,4 +1,5 @@
-//! `holdfast volume list|inspect|create|destroy|grow|shrink`. Next: `volume/safeguard.rs`.
+//! `holdfast volume list|inspect|create|destroy|grow|shrink`. Protection and the trash are in
+//! `safeguard.rs`.
 
 mod safeguard;
 
@@ -28,7 +29,7 @@ use self::safeguard::Care;
 
 const PATH: &str = "/api/v1/volumes";
 
-/// The commands of this noun.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// List the persistent volumes
@@ -52,19 +53,19 @@ pub(crate) enum Command {
     #[command(after_help = "Example: holdfast volume destroy --agent S0 --role ads --id v1 \
                             --grace 24h")]
     Destroy(Destroy),
-    /// Take a volume out of the trash: it was destroyed with --grace, and that is not over
+    /// Restore a volume that was destroyed with --grace, before the grace period ends
     #[command(after_help = "Example: holdfast volume restore --agent S0 --role ads --id v1")]
     Restore(Care),
-    /// Let nobody destroy a volume
+    /// Protect a volume from being destroyed
     #[command(after_help = "Example: holdfast volume protect --agent S0 --role ads --id v1")]
     Protect(Care),
-    /// Let a volume be destroyed again
+    /// Remove a volume's protection
     #[command(after_help = "Example: holdfast volume unprotect --agent S0 --role ads --id v1")]
     Unprotect(Care),
-    /// Add reserved disk to a volume; its data stays
+    /// Grow a volume with reserved disk; its data is kept
     #[command(after_help = "Example: holdfast volume grow --agent S0 --role ads --id v1 --by 128")]
     Grow(Resize),
-    /// Take disk from a volume; its data stays
+    /// Shrink a volume; its data is kept
     #[command(after_help = "Example: holdfast volume shrink --agent S0 --role ads --id v1 \
                             --by 128")]
     Shrink(Resize),
@@ -75,10 +76,10 @@ pub(crate) enum Command {
 pub(crate) struct Inspect {
     /// Id of the volume
     id: String,
-    /// Agent, where several hold a volume of that id
+    /// Agent, if several have a volume with this id
     #[arg(long)]
     agent: Option<String>,
-    /// Role, where several have a volume of that id
+    /// Role, if several have a volume with this id
     #[arg(long)]
     role: Option<String>,
 }
@@ -86,7 +87,7 @@ pub(crate) struct Inspect {
 /// Flags of `volume create`.
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Agent: its id, the end of it, or its host name
+    /// Agent id, id suffix (such as S0) or hostname
     #[arg(long)]
     agent: String,
     #[command(flatten)]
@@ -97,7 +98,7 @@ pub(crate) struct Create {
     mutation: Mutation,
 }
 
-/// Which volume is to be created, out of which disk.
+/// The volume to create and the disk to create it from.
 #[derive(Debug, Args)]
 pub(crate) struct Wanted {
     /// Role that the disk is reserved for
@@ -109,21 +110,21 @@ pub(crate) struct Wanted {
     /// Size in MB
     #[arg(long, value_name = "MB")]
     size: String,
-    /// Where tasks see it: one name in their sandbox
+    /// Path at which tasks see the volume: a single name in their sandbox
     #[arg(long, value_name = "NAME")]
     path: String,
     /// Root of a PATH or MOUNT disk [default: the disk of the work directory]
     #[arg(long, value_name = "DIR")]
     root: Option<String>,
-    /// Let several tasks use it at a time
+    /// Allow several tasks to use the volume at once
     #[arg(long)]
     shared: bool,
 }
 
-/// Which volume.
+/// Flags that identify a volume.
 #[derive(Debug, Args)]
 struct Which {
-    /// Agent: its id, the end of it, or its host name
+    /// Agent id, id suffix (such as S0) or hostname
     #[arg(long)]
     agent: String,
     /// Role of the volume
@@ -156,13 +157,13 @@ impl Which {
 pub(crate) struct Destroy {
     #[command(flatten)]
     which: Which,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
-    /// Keep its data for so long: `volume restore` takes it back until then
+    /// Keep the data for this long, during which `volume restore` can bring it back
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     grace: Option<Duration>,
-    /// Also when its directory is missing: what is in it would be lost to everybody
+    /// Destroy even if its directory is missing; any data in it becomes inaccessible
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -176,7 +177,7 @@ pub(crate) struct Destroy {
 pub(crate) struct Resize {
     #[command(flatten)]
     which: Which,
-    /// How many MB
+    /// Size change in MB
     #[arg(long, value_name = "MB")]
     by: String,
     #[command(flatten)]
@@ -189,7 +190,7 @@ fn volume_id(text: &str) -> Result<VolumeId, String> {
     text.parse().map_err(|error: resources::types::id::InvalidId| error.to_string())
 }
 
-/// Runs one.
+/// Runs the subcommand.
 pub(crate) async fn run(
     client: &mut Client,
     output: Output,
@@ -265,7 +266,7 @@ fn megabytes(flag: &str, text: &str) -> Result<Amount, Failure> {
     }
 }
 
-/// The volume to create: it takes over the reservations and the source of the disk it is cut from.
+/// Builds the volume to create, with the reservations and source of the matching reserved disk.
 pub(crate) fn volume(
     held: &[Held],
     principal: Option<&str>,
@@ -290,12 +291,12 @@ pub(crate) fn volume(
         let role = &create.role;
         return Err(match fitting.is_empty() {
             true => Failure::Conflict(format!(
-                "no such disk is reserved for '{role}' there; reserve some first: holdfast \
+                "no matching disk is reserved for '{role}' there; reserve some first: holdfast \
                  reservation create"
             )),
             false => Failure::Usage(format!(
-                "several reservations of disk for '{role}' differ by principal or labels; say \
-                 which by --principal"
+                "several reservations of disk for '{role}' differ by principal or labels; select \
+                 one with --principal"
             )),
         });
     };
@@ -359,7 +360,7 @@ async fn inspect(client: &mut Client, output: Output, asked: &Inspect) -> Result
         return Err(match fitting.len() {
             0 => Failure::Refused(format!("there is no such volume '{id}'")),
             several => Failure::Usage(format!(
-                "{several} volumes are called '{id}'; say which by --agent and --role"
+                "{several} volumes have the id '{id}'; select one with --agent and --role"
             )),
         });
     };

@@ -1,5 +1,5 @@
-//! `holdfast volume protect|unprotect|restore`, and `destroy --grace`: what stands between a volume
-//! and its end.
+//! `holdfast volume protect|unprotect|restore` and `destroy --grace`: safeguards against accidental
+//! destruction.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ impl Care {
     }
 }
 
-/// Destroys a volume after a while.
+/// Moves a volume to the trash, to be destroyed after `grace`.
 pub(super) async fn trash(
     client: &mut Client,
     output: Output,
