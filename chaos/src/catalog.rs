@@ -1,5 +1,5 @@
-//! Every drill by its name: what it breaks, how long a round takes, and how to run it for a time.
-//! Next: `page.rs`.
+//! The catalog of drills: each one's name, fault and round duration, and how to run it for a given
+//! time.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,71 +14,71 @@ use crate::report::record::Record;
 /// A drill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Drill {
-    /// Anything breaks.
+    /// Injects all kinds of faults.
     Storm,
-    /// Lines between processes break.
+    /// Partitions the network.
     Partitions,
-    /// Masters die one after the other.
+    /// Kills random masters in sequence.
     KillStorm,
-    /// Each leader dies as soon as the one before it is back.
+    /// Kills each leader as soon as the previous one has restarted.
     LeaderHunt,
-    /// The leader dies.
+    /// Kills the leader with calls in flight.
     LeaderKill,
-    /// The leader dies under a framework.
+    /// Kills the leader while a framework launches tasks.
     FrameworkFailover,
-    /// Masters are replaced.
+    /// Replaces all masters.
     ReplaceMembers,
-    /// An agent dies with orders on their way.
+    /// Kills an agent with orders in flight.
     AgentKill,
-    /// An agent starts in another boot.
+    /// Simulates the reboot of an agent.
     AgentReboot,
-    /// An agent is cut off.
+    /// Pauses or partitions an agent.
     AgentPartition,
-    /// An agent gets an older checkpoint.
+    /// Restores an old checkpoint on an agent.
     StaleCheckpoint,
-    /// Masters lose their directories.
+    /// Wipes or rolls back all masters' directories.
     MastersWiped,
-    /// Disks are full.
+    /// Fills the disks of agents and masters.
     DiskFull,
-    /// A port of the leader hears nothing.
+    /// Drops all packets to one of the leader's ports.
     DroppedPackets,
-    /// An agent hears no master.
+    /// Drops the masters' responses to a starting agent.
     LostAnswers,
-    /// Nothing breaks, and the machine is busy.
+    /// Saturates the machine without injecting a fault.
     QuietLeader,
-    /// The state grows large, and small again.
+    /// Grows the state to hundreds of megabytes and shrinks it again.
     LargeState,
 }
 
-/// How to run one.
+/// The parameters of a drill run.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// Directory of a running `holdfast dev` cluster.
     pub dir: PathBuf,
-    /// Seed of the drill's choices.
+    /// Random seed.
     pub seed: u64,
-    /// How long, about; one round at least.
+    /// Approximate duration; at least one round runs.
     pub time: Duration,
-    /// Where it is noted what happens.
+    /// Receives responses, faults and check results.
     pub record: Record,
 }
 
-/// What one came to.
+/// The result of a drill run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Result {
-    /// How many rounds.
+    /// Number of completed rounds.
     pub rounds: usize,
-    /// Operations whose answers were checked.
+    /// Number of operations whose responses were checked.
     pub operations: usize,
-    /// What did not hold.
+    /// Descriptions of invariant violations.
     pub violations: Vec<String>,
-    /// What could not be tried, and why.
+    /// Parts that were skipped, with the reasons.
     pub skipped: Vec<String>,
 }
 
 impl Drill {
-    /// All of them, those that try most first. Masters that were replaced came in as members, and
-    /// cannot form a cluster anew as `masters-wiped` wants it: so that comes before.
+    /// All drills, broadest first. `masters-wiped` must precede `replace-members`, because masters
+    /// that joined an existing cluster cannot bootstrap a new one.
     pub const ALL: [Self; 17] = [
         Self::Storm,
         Self::Partitions,
@@ -99,13 +99,13 @@ impl Drill {
         Self::LargeState,
     ];
 
-    /// The drill of that name.
+    /// Looks up a drill by name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|drill| drill.name() == name)
     }
 
-    /// Its name.
+    /// Returns the drill's command-line name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -129,35 +129,35 @@ impl Drill {
         }
     }
 
-    /// What it breaks.
+    /// Describes the fault that the drill injects.
     #[must_use]
     pub const fn breaks(self) -> &'static str {
         match self {
-            Self::Storm => "Processes, lines and ports, one after the other and at once",
-            Self::Partitions => {
-                "Lines between masters, agents and clients, for up to half a minute"
-            }
+            Self::Storm => "Process, network and port faults, in sequence and overlapping",
+            Self::Partitions => "Partitions between masters, agents and clients, for up to 30 s",
             Self::KillStorm => "A master dies every two seconds",
             Self::LeaderHunt => "Each leader dies as soon as the one before it is back",
             Self::LeaderKill => "The leader dies with calls in flight",
             Self::FrameworkFailover => "The leader dies under a framework with tasks on volumes",
             Self::ReplaceMembers => "Every master is replaced by another one with calls in flight",
-            Self::AgentKill => "An agent dies while orders are on their way to it",
-            Self::AgentReboot => "An agent dies with its tasks and starts in another boot",
-            Self::AgentPartition => "An agent stands still or is cut off, shortly and for long",
-            Self::StaleCheckpoint => "An agent finds an older checkpoint under newer volumes",
-            Self::MastersWiped => "All masters lose their directories, or get older ones",
-            Self::DiskFull => "The disk of an agent, of the leader, of a follower is full",
-            Self::DroppedPackets => "A port of the leader drops every packet, and says nothing",
-            Self::LostAnswers => "An agent starts and hears no answer to its registrations",
-            Self::QuietLeader => "Nothing: the machine is busy, and nobody may be elected",
+            Self::AgentKill => "An agent dies with orders in flight",
+            Self::AgentReboot => "An agent dies with its tasks and restarts with a new boot id",
+            Self::AgentPartition => {
+                "An agent is paused or partitioned, briefly or past its timeout"
+            }
+            Self::StaleCheckpoint => "An agent restarts with a checkpoint older than its volumes",
+            Self::MastersWiped => "All masters' directories are wiped or rolled back",
+            Self::DiskFull => "The disk of an agent, the leader or a follower fills up",
+            Self::DroppedPackets => "A port of the leader silently drops all packets",
+            Self::LostAnswers => "A starting agent gets no response to its registrations",
+            Self::QuietLeader => "No fault: a busy machine must not cause an election",
             Self::LargeState => {
-                "A follower crawls and all masters die, under up to 500 MB of state"
+                "A follower is throttled and all masters die, with up to 500 MB of state"
             }
         }
     }
 
-    /// How long a round takes, about.
+    /// Returns the approximate duration of a round.
     #[must_use]
     pub const fn round_time(self) -> Duration {
         Duration::from_secs(match self {
@@ -171,13 +171,14 @@ impl Drill {
         })
     }
 
-    /// Whether it belongs to a run of all. Those that judge the machine too do not.
+    /// Returns whether `all` includes the drill. Drills whose results depend on the machine's speed
+    /// are excluded.
     #[must_use]
     pub fn is_one_of_all(self) -> bool {
         !matches!(self, Self::QuietLeader | Self::LargeState)
     }
 
-    /// Parts of the time that it gets in a run of several.
+    /// Returns the drill's relative share of the time in a run of several drills.
     #[must_use]
     pub const fn weight(self) -> u32 {
         match self {
@@ -187,10 +188,10 @@ impl Drill {
         }
     }
 
-    /// Runs it for about the time of the plan.
+    /// Runs the drill for about the planned time.
     ///
     /// # Errors
-    /// When it cannot begin, as without a cluster.
+    /// Fails if the drill cannot start, for example because no cluster is running.
     pub async fn run(self, plan: &Plan) -> anyhow::Result<Result> {
         let weather = match self {
             Self::Storm => storm::Weather::Storm,
@@ -206,7 +207,7 @@ impl Drill {
 
     async fn run_rounds(self, plan: &Plan) -> anyhow::Result<Result> {
         let rounds = plan.time.as_secs() / self.round_time().as_secs();
-        // One for each port of a leader.
+        // `dropped-packets` needs one round for each of the leader's two ports.
         let least = if self == Self::DroppedPackets { 2 } else { 1 };
         let rounds = usize::try_from(rounds.max(least)).unwrap_or(usize::MAX);
         let Plan { dir, record, .. } = plan.clone();

@@ -1,14 +1,13 @@
-//! Black-box drills: real processes, the public API, checked histories. This crate imports none
-//! of ours, so that a fault of the product cannot hide inside its own checker.
+//! Black-box fault drills: they run real processes, use only the public API, and check the recorded
+//! histories. This crate imports no product crate, so a product bug cannot also hide in its own
+//! checker. It needs Linux; network and disk faults also need namespaces.
 //!
-//! Reading order: [`process`] (what the kernel knows of a process), [`cluster`] (a local cluster
-//! and its `cluster.json`), [`wait`] (states with deadlines), [`client`] (one call to one address),
-//! [`scheduler`] (a framework's stream of events),
-//! [`history`] (what was asked and how it ended), [`observe`] (what masters, agents and disks
-//! hold), [`invariants`] (what must hold between the two), [`slots`] and [`disk`] (the same for
-//! drills on agents), [`linear`] and [`account`] (answers to many at a time), [`proxy`] and [`web`]
-//! (lines that break), [`report`], [`drills`]; then what a run of several drills has beside them:
-//! [`record`], [`monitor`], [`page`], [`catalog`].
+//! - `cluster/`: local processes, and their disks and networks
+//! - `client/`: API clients and observers
+//! - `check/`: pure checkers, including one for linearizability
+//! - `drills/`: the drills
+//! - `report/`: recording, text tables and the HTML report
+//! - `catalog.rs`: all drills by name
 
 pub mod catalog;
 pub mod check;

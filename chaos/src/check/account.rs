@@ -1,80 +1,80 @@
-//! An account: the disk that is reserved under one label on one agent, used by many customers at a
-//! time. Reserving pays in, unreserving takes out, volumes are cut from what is there and go back
-//! into it. Says which answers fit which contents. Pure. Next: `customer.rs`.
+//! The sequential model for the linearizability checker. An account is the disk reserved under one
+//! label on one agent, shared by many clients. RESERVE adds to it and UNRESERVE subtracts; volumes
+//! are created from its balance and return to it.
 
 use std::collections::BTreeMap;
 
 use crate::check::linearizability::Object;
 
-/// What an account holds, in thousandths of a MB.
+/// The state of an account, in thousandths of a MB.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Account {
-    /// Reserved, and in no volume.
+    /// Reserved disk outside volumes.
     pub plain: i64,
-    /// Volumes by their number.
+    /// Volume sizes by volume number.
     pub volumes: BTreeMap<u8, i64>,
 }
 
-/// One operation on an account. Changes of a volume name its size, as Mesos' calls do.
+/// An operation on an account. As in Mesos, changes to a volume state its current size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Move {
-    /// RESERVE of so much.
+    /// RESERVE of this amount.
     Reserve(i64),
-    /// UNRESERVE of so much.
+    /// UNRESERVE of this amount.
     Unreserve(i64),
     /// CREATE.
     Create {
         /// Number of the volume.
         volume: u8,
-        /// Its size.
+        /// Size of the volume.
         milli: i64,
     },
     /// DESTROY.
     Destroy {
         /// Number of the volume.
         volume: u8,
-        /// Its size.
+        /// Size of the volume.
         milli: i64,
     },
     /// GROW_VOLUME.
     Grow {
         /// Number of the volume.
         volume: u8,
-        /// Its size before.
+        /// Size before the operation.
         milli: i64,
-        /// What is added.
+        /// Amount to add.
         by: i64,
     },
     /// SHRINK_VOLUME.
     Shrink {
         /// Number of the volume.
         volume: u8,
-        /// Its size before.
+        /// Size before the operation.
         milli: i64,
-        /// What is taken from it.
+        /// Amount to subtract.
         by: i64,
     },
 }
 
-/// How a call ended that wanted a change.
+/// The result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Told {
     /// Accepted.
     Done,
-    /// Refused because of what is held.
+    /// Rejected because of the account's state.
     Refused,
-    /// Nothing that says either.
+    /// The outcome is unknown.
     Unknown,
 }
 
 /// A call on an account with its answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
-    /// Moves that are made together or not at all.
+    /// An atomic write.
     Asked {
-        /// In their order.
+        /// The operations, in order.
         moves: Vec<Move>,
-        /// The answer.
+        /// The result.
         told: Told,
     },
     /// A read.
@@ -82,7 +82,7 @@ pub enum Call {
 }
 
 impl Account {
-    /// The account after one move; none when it is not possible.
+    /// Applies one operation, or returns `None` if it is invalid.
     #[must_use]
     pub fn moved(&self, by: Move) -> Option<Self> {
         let mut account = self.clone();
@@ -122,7 +122,7 @@ impl Account {
         (account.plain >= 0).then_some(account)
     }
 
-    /// The account after several moves; none when one of them is not possible.
+    /// Applies several operations, or returns `None` if any is invalid.
     #[must_use]
     pub fn moved_by(&self, moves: &[Move]) -> Option<Self> {
         moves.iter().try_fold(self.clone(), |account, by| account.moved(*by))
@@ -183,7 +183,7 @@ mod tests {
         }
     }
 
-    /// As in a storm: calls overlap, and with each fault four of them lose their answers.
+    /// Simulates a storm: calls overlap, and each fault loses four responses.
     #[test]
     fn forty_calls_of_unknown_end_are_explained() {
         let mut rng = StdRng::seed_from_u64(1);
@@ -216,7 +216,7 @@ mod tests {
         assert_eq!(held.after(&asked(5, Told::Done)), Some(account(0, &[])));
         assert_eq!(held.after(&asked(6, Told::Done)), None, "more than there was");
         assert_eq!(held.after(&asked(6, Told::Refused)), Some(held.clone()));
-        assert_eq!(held.after(&asked(5, Told::Refused)), None, "nothing stood in the way");
+        assert_eq!(held.after(&asked(5, Told::Refused)), None, "rejected without a reason");
         assert_eq!(held.after(&Call::Seen(account(4, &[]))), None);
     }
 }

@@ -1,12 +1,10 @@
-//! What a drill asked for and how each call ended, and from that what must be found again. Knows
-//! nothing of HTTP. Next: `observe.rs`.
+//! Records a drill's calls and outcomes, and derives which objects must exist.
 
 use std::collections::BTreeMap;
 
 use crate::client::Outcome;
 
-/// One thing that a drill makes and removes. Each has a name of its own, so that whatever is
-/// found can be told apart from everything else.
+/// An object that a drill creates and removes. Each has a unique name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Object {
     /// A reservation of [`MARK`] under its own label.
@@ -30,24 +28,24 @@ pub enum Object {
     },
 }
 
-/// What one mark reserves, in thousandths: two resources, so that half of a call would be seen.
+/// The resources of a mark, in thousandths. There are two, so that a partial write is detected.
 pub const MARK: [(&str, i64); 2] = [("disk", 1), ("mem", 1)];
 
 /// Size of a pool in thousandths of a MB.
 pub const POOL_MILLI: i64 = 16_000;
 
-/// What must be found.
+/// The expected state of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expectation {
-    /// Nothing of it.
+    /// The object must not exist.
     Absent,
-    /// All of it, once.
+    /// The object must exist completely, exactly once.
     Present,
-    /// All of it once, or nothing: the outcome of a call on it is unknown.
+    /// Either of the above, because a call on it has an unknown outcome.
     Either,
 }
 
-/// Whether a call makes its object or removes it.
+/// Whether a call creates or removes its object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     /// RESERVE or CREATE.
@@ -56,10 +54,10 @@ pub enum Change {
     Remove,
 }
 
-/// An object on the agent at that place of the cluster's list.
+/// An object and the index of its agent.
 pub type Subject = (usize, Object);
 
-/// Everything asked for so far.
+/// The expectations from all calls so far.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     expectations: BTreeMap<Subject, Expectation>,
@@ -67,12 +65,12 @@ pub struct History {
     pub acknowledged: usize,
     /// Calls whose outcome is unknown.
     pub unknown: usize,
-    /// Calls refused though nothing should refuse them, with the answer.
+    /// Unexpected rejections, with their responses.
     pub refused: Vec<String>,
 }
 
 impl History {
-    /// Adds one ended call.
+    /// Records a completed call.
     pub fn record(&mut self, subject: &Subject, change: Change, outcome: &Outcome) {
         let expectation = match (outcome, change) {
             (Outcome::Accepted, Change::Make) => {
@@ -97,29 +95,29 @@ impl History {
         self.expectations.insert(subject.clone(), expectation);
     }
 
-    /// What is expected of `subject`.
+    /// Returns the expected state of `subject`.
     #[must_use]
     pub fn expectation(&self, subject: &Subject) -> Expectation {
         self.expectations.get(subject).copied().unwrap_or(Expectation::Absent)
     }
 
-    /// Every object a call was made for, with what is expected of it.
+    /// Iterates over all objects with their expected states.
     pub fn iter(&self) -> impl Iterator<Item = (&Subject, Expectation)> {
         self.expectations.iter().map(|(subject, expectation)| (subject, *expectation))
     }
 
-    /// Replaces what is expected of objects whose outcome was unknown by what was found.
+    /// Resolves unknown outcomes to the observed states.
     pub fn settle(&mut self, settled: Vec<(Subject, Expectation)>) {
         self.expectations.extend(settled);
     }
 
-    /// How many objects are asked about.
+    /// Returns the number of objects.
     #[must_use]
     pub fn len(&self) -> usize {
         self.expectations.len()
     }
 
-    /// Whether nothing was asked for yet.
+    /// Returns whether no call was recorded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.expectations.is_empty()

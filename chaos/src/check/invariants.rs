@@ -1,15 +1,13 @@
-//! What must hold between a history and what is found. Pure: data in, violations out.
-//! Next: `report.rs`.
+//! Compares a history with the observed state and returns the violations.
 
 use std::collections::BTreeSet;
 
 use crate::check::history::{Expectation, History, MARK, Object, POOL_MILLI, Subject};
 use crate::client::observe::{Group, Groups};
 
-/// What `place` (a master or an agent, as named in messages) holds of the agents, against the
-/// history: acknowledged calls stand, removed objects are gone, calls with unknown outcome are
-/// there once or not at all, and nothing else is there. `groups` is by agent; agents without an
-/// entry are not judged.
+/// Checks the state seen on one master or agent, named `location`: acknowledged objects exist,
+/// removed ones do not, those with unknown outcome exist once or not at all, and nothing else
+/// exists. Only the agents in `groups` are checked.
 #[must_use]
 pub fn check(history: &History, place: &str, groups: &[(usize, &Groups)]) -> Vec<String> {
     let mut violations = Vec::new();
@@ -38,7 +36,7 @@ fn judge(object: &Object, expectation: Expectation, groups: &Groups) -> Result<(
             let wanted = MARK.map(|(name, milli)| (name.to_owned(), milli));
             (group.plain == wanted && group.volumes.is_empty(), is_empty(group))
         }
-        // Volumes come out of the pool and go back into it: their sum never changes.
+        // Volumes are created from the pool and return to it, so the sum is constant.
         Object::Pool { .. } => {
             let amounts = group.plain.iter().chain(&group.volumes).map(|(_, milli)| milli);
             (amounts.sum::<i64>() == POOL_MILLI, is_empty(group))
@@ -61,7 +59,7 @@ fn is_empty(group: &Group) -> bool {
     group.plain.is_empty() && group.volumes.is_empty()
 }
 
-/// Objects of this run that nobody asked for on this agent.
+/// Reports objects of this run that were never requested on this agent.
 fn strangers(history: &History, place: &str, agent: usize, groups: &Groups) -> Vec<String> {
     let mut labels = BTreeSet::new();
     let mut volumes = BTreeSet::new();
@@ -80,11 +78,11 @@ fn strangers(history: &History, place: &str, agent: usize, groups: &Groups) -> V
     let strange_volumes = held.map(|(id, _)| id).filter(|id| !volumes.contains(id.as_str()));
     strange_labels
         .chain(strange_volumes)
-        .map(|name| format!("{place}: holds {name}, which nobody asked for"))
+        .map(|name| format!("{place}: holds {name}, which was never requested"))
         .collect()
 }
 
-/// Objects of unknown outcome that `groups` settles: they are what the leader says from now on.
+/// Resolves each unknown outcome to the state observed in `groups`.
 #[must_use]
 pub fn settle(history: &History, groups: &[Groups]) -> Vec<(Subject, Expectation)> {
     let mut settled = Vec::new();

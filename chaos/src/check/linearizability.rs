@@ -1,8 +1,7 @@
-//! Whether the answers to concurrent calls on one object can be explained: by an order of the calls
-//! in which each takes effect at one moment between its beginning and its end (linearizability,
-//! Herlihy and Wing). The search is Wing and Gong's, with Lowe's memory of what was tried. Objects
-//! are judged one by one, because a history is linearizable when that of each object is. Pure;
-//! knows no object. Next: `account.rs`.
+//! A linearizability checker (Herlihy and Wing): it searches for an order of the calls in which
+//! each takes effect at one instant between its start and end. The search is Wing and Gong's, with
+//! Lowe's memoization. Objects are checked separately, because a history is linearizable if each
+//! object's history is.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -10,50 +9,50 @@ use std::fmt::Debug;
 use std::hash::Hash;
 use std::time::Duration;
 
-/// Orders that are tried for one object, at most.
+/// Maximum number of search states per object.
 const TRIED_MAX: usize = 400_000;
 
-/// An object whose calls take effect one after the other.
+/// The sequential model of an object.
 pub trait Object: Clone + Eq + Hash + Debug {
     /// A call with its answer.
     type Call: Debug;
 
-    /// The object after `call`; none when it cannot have been answered like this. A call whose
-    /// answer is not known gives the object as it is if it took effect.
+    /// Returns the state after `call`, or `None` if its response is impossible in this state. A
+    /// call with unknown outcome is treated as having taken effect.
     fn after(&self, call: &Self::Call) -> Option<Self>;
 
-    /// Whether a call leaves every object as it is, as reads and refusals do.
+    /// Returns whether a call never changes the state, like a read or a rejected write.
     fn is_look(call: &Self::Call) -> bool;
 }
 
-/// One call, with times since any common beginning.
+/// One call, with times relative to a common origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry<C> {
-    /// What was called, and answered.
+    /// The call and its response.
     pub call: C,
-    /// When it was sent.
+    /// Time of the request.
     pub begun: Duration,
-    /// When it was answered; none when nobody knows whether it took effect, or will.
+    /// Time of the response; `None` if the outcome is unknown and it may still take effect.
     pub ended: Option<Duration>,
 }
 
-/// What the search came to.
+/// The result of the search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is such an order.
+    /// The history is linearizable.
     Explained,
-    /// There is none. Says how far the best attempt came.
+    /// The history is not linearizable; describes the longest valid prefix.
     Impossible(String),
-    /// There were too many orders to try.
+    /// The search limit was reached.
     Undecided,
 }
 
-/// Answered calls that an attempt has put in their order.
+/// The set of completed calls that are already linearized.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct Placed {
-    /// All answered calls before this one.
+    /// All calls with a lower index are in the set.
     first: usize,
-    /// Answered calls after it.
+    /// Members above `first`, sorted.
     beyond: Vec<usize>,
 }
 
@@ -78,22 +77,22 @@ impl Placed {
     }
 }
 
-/// An order of some of the calls.
+/// A search state: a linearized prefix of the history.
 #[derive(Clone)]
 struct Attempt<O> {
     placed: Placed,
-    /// Calls without an answer that it takes to have happened.
+    /// Calls with unknown outcome that are assumed to have taken effect.
     open: Vec<usize>,
-    /// How unlikely that is, counted in answered calls.
+    /// The cost of those assumptions, in units of completed calls.
     doubt: usize,
     object: O,
 }
 
 /// The calls on an object.
 struct History<'a, C> {
-    /// By their beginning, each with its end.
+    /// Completed calls with their end times, sorted by start.
     answered: Vec<(&'a Entry<C>, Duration)>,
-    /// Each with the number of answered ones that began before it.
+    /// Calls with unknown outcome, each with the number of completed calls that started earlier.
     open: Vec<(&'a Entry<C>, usize)>,
 }
 
@@ -107,7 +106,7 @@ impl<'a, C> History<'a, C> {
         Self { open: open.map(|entry| (entry, before(entry.begun))).collect(), answered }
     }
 
-    /// The attempt with one more call, in every way that is worth trying.
+    /// Returns the states that extend `attempt` by one call.
     fn further<O: Object<Call = C>>(&self, attempt: &Attempt<O>) -> Vec<Attempt<O>> {
         let Attempt { placed, open, doubt, object } = attempt;
         let (next, latest) = next(&self.answered, placed);
@@ -115,7 +114,7 @@ impl<'a, C> History<'a, C> {
             let object = object.after(&self.answered[*place].0.call)?;
             Some(Attempt { placed: placed.with(*place), open: open.clone(), doubt: *doubt, object })
         };
-        // A look that fits now is in nobody's way, so that nothing is gained by putting it off.
+        // A read that is valid now cannot block other calls, so take it greedily.
         let mut looks = next.iter().filter(|place| O::is_look(&self.answered[**place].0.call));
         if let Some(further) = looks.find_map(with) {
             return vec![further];
@@ -126,7 +125,7 @@ impl<'a, C> History<'a, C> {
                 && !open.contains(&place)
                 && let Some(object) = object.after(&entry.call)
             {
-                // Such a call mostly takes effect soon, or never.
+                // Such a call usually takes effect soon or never, so late guesses cost more.
                 let age = placed.count().saturating_sub(*before);
                 let (open, doubt) = ([open, &[place][..]].concat(), doubt + 1 + age);
                 further.push(Attempt { placed: placed.clone(), open, doubt, object });
@@ -136,12 +135,12 @@ impl<'a, C> History<'a, C> {
     }
 }
 
-/// Looks for an order that explains all `entries` on an object that was `initial` before them.
+/// Checks whether `entries` are linearizable, starting from the state `initial`.
 pub fn explain<O: Object>(initial: &O, entries: &[Entry<O::Call>]) -> Verdict {
     let history = History::of(entries);
     let mut best =
         Attempt { placed: Placed::default(), open: Vec::new(), doubt: 0, object: initial.clone() };
-    // Who has least before it and least doubt goes on; of equals the newest.
+    // Best-first search by remaining calls plus penalty; ties go to the newest state.
     let mut waiting = BTreeMap::from([((0, Reverse(0)), best.clone())]);
     let mut tried: HashMap<(Placed, O), Vec<Vec<usize>>> = HashMap::new();
     let mut made = 0;
@@ -149,7 +148,7 @@ pub fn explain<O: Object>(initial: &O, entries: &[Entry<O::Call>]) -> Verdict {
         if attempt.placed.count() == history.answered.len() {
             return Verdict::Explained;
         }
-        // Who came here with only some of these open calls could do all that this one can.
+        // Prune if this state was reached with a subset of these open calls, which dominates it.
         let others = tried.entry((attempt.placed.clone(), attempt.object.clone())).or_default();
         if others.iter().any(|other| other.iter().all(|place| attempt.open.contains(place))) {
             continue;
@@ -177,8 +176,8 @@ pub fn explain<O: Object>(initial: &O, entries: &[Entry<O::Call>]) -> Verdict {
     ))
 }
 
-/// The answered calls that may take effect next, those that began before any other had ended, and
-/// the moment until which that is.
+/// Returns the completed calls that may be linearized next, which are those that started before any
+/// remaining call ended, and that earliest end time.
 fn next<C>(answered: &[(&Entry<C>, Duration)], placed: &Placed) -> (Vec<usize>, Duration) {
     let mut latest = Duration::MAX;
     let mut next = Vec::new();
@@ -224,7 +223,7 @@ mod tests {
         }
     }
 
-    /// `ended` 0 stands for a call without an answer.
+    /// An `ended` of 0 means that the call has no response.
     fn check(calls: &[(Call, u64, u64)], expected: bool) {
         let entries: Vec<Entry<Call>> = calls
             .iter()
@@ -244,14 +243,14 @@ mod tests {
         check(&[], true);
         check(&[(Write(1), 1, 2), (Read(1), 3, 4)], true);
         check(&[(Write(1), 1, 2), (Read(0), 3, 4)], false);
-        // While the write is under way both values are right, but never back again.
+        // During the write both values are valid, but a read must not go back to the old one.
         check(&[(Write(1), 1, 9), (Read(0), 2, 3), (Read(1), 4, 5)], true);
         check(&[(Write(1), 1, 9), (Read(1), 2, 3), (Read(0), 4, 5)], false);
-        // Without an answer it may take effect late, or never, but not twice.
+        // A call without a response may take effect late or never, but not twice.
         check(&[(Write(1), 1, 0), (Read(0), 5, 6), (Read(1), 7, 8)], true);
         check(&[(Write(1), 1, 0), (Read(0), 5, 6)], true);
         check(&[(Write(1), 1, 0), (Read(1), 2, 3), (Write(2), 4, 5), (Read(1), 6, 7)], false);
-        // Not before it was sent.
+        // A write cannot take effect before it is sent.
         check(&[(Read(1), 1, 2), (Write(1), 3, 4)], false);
     }
 

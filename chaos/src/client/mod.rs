@@ -1,5 +1,10 @@
-//! One HTTP call to one address, and what its end means for the caller. Follows no redirect: a
-//! drill wants to see them. Must not know which master leads. Next: `history.rs`.
+//! The drills' HTTP client. It sends one call to one address and classifies the outcome. It does
+//! not follow redirects, because drills need to see them.
+//!
+//! - `scheduler.rs`: the scheduler API
+//! - `observe.rs`: reads the state of masters and agents
+//! - `monitor.rs`: records faults and leaders in the background
+//! - `wait.rs`: polling with deadlines
 
 pub mod monitor;
 pub mod observe;
@@ -22,13 +27,13 @@ const CALL_DEADLINE: Duration = Duration::from_secs(10);
 /// Header that names the operation of an accepted call.
 const OPERATION_ID: &str = "holdfast-operation-id";
 
-/// Deadline of a stream of events: none.
+/// An effectively infinite timeout, for streams.
 const ENDLESS: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// Who calls, when the masters ask for it.
+/// An HTTP Basic credential.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Credential {
-    /// The name; also the principal of what the caller reserves.
+    /// The user name, also recorded in the caller's reservations.
     pub principal: String,
     /// The password.
     pub secret: String,
@@ -40,10 +45,10 @@ struct CredentialFile {
 }
 
 impl Credential {
-    /// The first plain credential of the file that a master's arguments name with `--credentials`.
+    /// Returns the first plaintext credential in a master's `--credentials` file.
     ///
     /// # Errors
-    /// When that file cannot be read, or has only hashes.
+    /// Fails if the file cannot be read or has only hashes.
     pub fn of_master(argv: &[String]) -> anyhow::Result<Option<Self>> {
         let Some(path) = flag(argv, "--credentials") else { return Ok(None) };
         let path = path.strip_prefix("file://").unwrap_or(path);
@@ -52,13 +57,13 @@ impl Credential {
             serde_json::from_str(&text).with_context(|| format!("credentials {path}"))?;
         let has_any = !file.credentials.is_empty();
         let plain = file.credentials.into_iter().find(|it| !it.secret.starts_with("$argon2"));
-        let why = "every secret is hashed; a local cluster is asked with the first one that is not";
+        let why = "every secret is hashed; a local cluster needs at least one plaintext secret";
         anyhow::ensure!(plain.is_some() || !has_any, "credentials {path}: {why}");
         Ok(plain)
     }
 }
 
-/// The certificates by which a master with these arguments is known; none where it speaks no TLS.
+/// Returns the certificate file that verifies a master with these arguments, if it uses TLS.
 #[must_use]
 pub fn trusted_file(argv: &[String]) -> Option<&str> {
     flag(argv, "--tls-cert").map(|own| flag(argv, "--tls-ca").unwrap_or(own))
@@ -73,36 +78,36 @@ fn flag<'a>(argv: &'a [String], name: &str) -> Option<&'a str> {
     argv.iter().enumerate().filter_map(value).next_back()
 }
 
-/// How a mutating call ended.
+/// The outcome of a mutating call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// 202: must stand for ever.
+    /// Accepted, so it must never be lost.
     Accepted,
     /// Refused for a reason that another attempt will not change.
     Refused {
         /// HTTP status.
         status: u16,
-        /// What the master said.
+        /// The response body.
         text: String,
     },
     /// Certainly not executed, and worth another attempt: connection refused, 307, 503.
     NotExecuted {
-        /// Where the leader is, when the answer said so.
+        /// The leader's address, if the response had one.
         leader: Option<String>,
     },
     /// May or may not have been executed.
     Unknown {
-        /// What is known of it.
+        /// The error or response that was seen.
         reason: String,
     },
 }
 
-/// How a mutating call ended, and what the master calls its operation.
+/// The outcome of a mutating call, with its operation id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
-    /// How it ended.
+    /// The outcome.
     pub outcome: Outcome,
-    /// The id under which the operation can be looked up; only of accepted calls.
+    /// The operation id, if the call was accepted.
     pub operation_id: Option<String>,
 }
 
@@ -110,26 +115,26 @@ pub struct Reply {
 #[derive(Debug, Clone)]
 pub struct Client {
     http: reqwest::Client,
-    /// Whom it trusts, where masters speak TLS.
+    /// Trusted certificates; empty without TLS.
     roots: Vec<Certificate>,
     credential: Option<Credential>,
     record: Record,
 }
 
 impl Client {
-    /// A client that presents `credential` with each call.
+    /// Creates a client that sends `credential` with each call.
     ///
     /// # Errors
-    /// When the HTTP library cannot be set up.
+    /// Fails if the HTTP client cannot be built.
     pub fn new(credential: Option<Credential>) -> anyhow::Result<Self> {
         Self::build(credential, Vec::new())
     }
 
-    /// A client that a master with these arguments lets in: with the first of its credentials,
-    /// and with TLS where it has a certificate.
+    /// Creates a client for a master with these arguments, using its first credential and TLS if it
+    /// has a certificate.
     ///
     /// # Errors
-    /// When a file that they name cannot be read, or the HTTP library cannot be set up.
+    /// Fails if a file cannot be read or the HTTP client cannot be built.
     pub fn of_master(argv: &[String]) -> anyhow::Result<Self> {
         let read = |path| fs::read(path).with_context(|| format!("certificates {path}"));
         let trusted = trusted_file(argv).map(read).transpose()?;
@@ -142,21 +147,21 @@ impl Client {
         Ok(Self { http, roots, credential, record: Record::default() })
     }
 
-    /// The same client with connections of its own, on which no call takes longer than `deadline`.
+    /// Returns a copy with its own connections and the timeout `deadline`.
     ///
     /// # Errors
-    /// When the HTTP library cannot be set up.
+    /// Fails if the HTTP client cannot be built.
     pub fn within(&self, deadline: Duration) -> anyhow::Result<Self> {
         Ok(Self { http: http(deadline, &self.roots)?, ..self.clone() })
     }
 
-    /// The same client, whose answers are noted down.
+    /// Makes the client record its outcomes in `record`.
     #[must_use]
     pub fn noted(self, record: &Record) -> Self {
         Self { record: record.clone(), ..self }
     }
 
-    /// `path` at `address`.
+    /// Builds the URL of `path` at `address`.
     pub(crate) fn url(&self, address: &str, path: &str) -> String {
         let scheme = if self.roots.is_empty() { "http" } else { "https" };
         format!("{scheme}://{address}{path}")
@@ -181,19 +186,19 @@ impl Client {
         }
     }
 
-    /// GET of `path` at `address`; the JSON body of a 200.
+    /// GETs `path` at `address` and parses the JSON body.
     ///
     /// # Errors
-    /// Says what came instead.
+    /// Describes any result other than a 200 with JSON.
     pub async fn get(&self, address: &str, path: &str) -> Result<Value, String> {
         let text = self.text(address, path).await?;
         serde_json::from_str(&text).map_err(|error| format!("{address}{path}: {error}"))
     }
 
-    /// GET of `path` at `address`; the body of a 200 as it is.
+    /// GETs `path` at `address` and returns the body.
     ///
     /// # Errors
-    /// Says what came instead.
+    /// Describes any result other than a 200.
     pub async fn text(&self, address: &str, path: &str) -> Result<String, String> {
         let request = self.authorised(self.http.get(self.url(address, path)));
         read(&format!("{address}{path}"), request).await
@@ -209,7 +214,7 @@ impl Client {
         self.post(&self.url(address, &format!("/api/v1{query}")), call, None).await
     }
 
-    /// POST of a v1 operator call to `address` under an idempotency key: it may be repeated.
+    /// POSTs a v1 operator call with an idempotency key, so that it can be retried.
     pub async fn call_keyed(&self, address: &str, key: &str, call: &Value) -> Outcome {
         self.send_keyed(address, "/api/v1", key, call).await
     }
@@ -220,7 +225,7 @@ impl Client {
         self.post(&url, body, Some(("idempotency-key", key))).await
     }
 
-    /// POST of a v1 operator call to `address`, with the id of what was accepted.
+    /// POSTs a v1 operator call and returns the outcome with the operation id.
     pub async fn operate(&self, address: &str, call: &Value) -> Reply {
         self.reply(&self.url(address, "/api/v1"), call, None).await
     }
@@ -231,21 +236,20 @@ impl Client {
         self.reply(&self.url(address, path), body, header).await
     }
 
-    /// POST of a v1 operator call that reads; the JSON body of a 200.
+    /// POSTs a read-only v1 operator call and parses the JSON body.
     ///
     /// # Errors
-    /// Says what came instead.
+    /// Describes any result other than a 200 with JSON.
     pub async fn answer(&self, address: &str, call: &Value) -> Result<Value, String> {
         let request = self.http.post(self.url(address, "/api/v1")).json(call);
         let text = read(address, self.authorised(request)).await?;
         serde_json::from_str(&text).map_err(|error| format!("{address}: {error}"))
     }
 
-    /// Reads the answer to a GET, or to the POST of `call`, in the media type `accept`, and keeps
-    /// nothing of it. Gives its bytes.
+    /// GETs `path`, or POSTs `call` to it, and discards the body. Returns its size in bytes.
     ///
     /// # Errors
-    /// Says what came instead of a 200 with its whole body.
+    /// Fails on an error status or an incomplete body.
     pub async fn drain(
         &self,
         (address, path): (&str, &str),
@@ -267,12 +271,12 @@ impl Client {
         self.post(&self.url(address, path), body, None).await
     }
 
-    /// A POST whose answer may take for ever.
+    /// Starts a POST without a timeout.
     pub(crate) fn endless(&self, url: &str) -> reqwest::RequestBuilder {
         self.authorised(self.http.post(url)).timeout(ENDLESS)
     }
 
-    /// POST of a call, with one header more.
+    /// POSTs a call with an optional extra header.
     pub(crate) async fn post(
         &self,
         url: &str,
@@ -305,12 +309,12 @@ impl Client {
         let header = |name: &str| response.headers().get(name)?.to_str().ok().map(str::to_owned);
         let leader = header("location").as_deref().and_then(authority);
         let operation_id = header(OPERATION_ID);
-        // The status line alone decides: a body that is cut off takes nothing back.
+        // The status line alone decides the outcome, even if the body is truncated.
         let text = response.text().await.unwrap_or_default();
         match status {
             200 | 202 => Reply { outcome: Outcome::Accepted, operation_id },
             307 | 503 => without_id(Outcome::NotExecuted { leader }),
-            // A full disk: the call was looked at and turned away.
+            // A full disk is a definite rejection.
             507 => without_id(Outcome::Refused { status, text }),
             500.. => without_id(Outcome::Unknown { reason: format!("{status} {text}") }),
             _ => without_id(Outcome::Refused { status, text }),
@@ -326,7 +330,7 @@ fn http(deadline: Duration, roots: &[Certificate]) -> reqwest::Result<reqwest::C
     roots.iter().fold(builder, |http, root| http.add_root_certificate(root.clone())).build()
 }
 
-/// The body of a 200; `from` is how the place is called in messages.
+/// Returns the body of a 200. `from` names the source in errors.
 async fn read(from: &str, request: reqwest::RequestBuilder) -> Result<String, String> {
     let response = request.send().await.map_err(|error| cause(&error))?;
     let status = response.status();

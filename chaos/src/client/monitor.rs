@@ -1,6 +1,5 @@
-//! Watches a cluster from outside while drills run: which processes are down or stand still, and
-//! who leads. Asks the kernel and the public API, so that it sees every drill alike. Breaks
-//! nothing. Next: `web.rs`.
+//! Watches a cluster during drills and records which processes are dead or paused and which master
+//! leads. It uses only `/proc` and the public API, so it works for every drill.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,14 +12,14 @@ use crate::cluster::{Cluster, Member, process};
 use crate::report::record::Record;
 use crate::report::record::invariant::Invariant;
 
-/// Time between two looks.
+/// Polling interval.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Looks, until it is dropped.
+/// A background task that polls until it is dropped.
 #[derive(Debug)]
 pub struct Monitor(JoinHandle<()>);
 
-/// How a process is found.
+/// The observed state of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Found {
     Runs,
@@ -39,7 +38,7 @@ impl Found {
 }
 
 impl Monitor {
-    /// Begins to watch the cluster of `dir`; `client` should not wait long for answers.
+    /// Starts watching the cluster in `dir`. `client` should have a short timeout.
     #[must_use]
     pub fn start(dir: &Path, client: Client, record: Record) -> Self {
         Self(tokio::spawn(watch(dir.to_owned(), client, record)))
@@ -55,7 +54,7 @@ impl Drop for Monitor {
 async fn watch(dir: PathBuf, client: Client, record: Record) {
     let mut known: BTreeMap<String, (u32, Found)> = BTreeMap::new();
     loop {
-        // The drills write it anew: processes get other ids, and masters may be others.
+        // Reload each time, because drills restart processes and replace masters.
         if let Ok(cluster) = Cluster::open(&dir) {
             for member in cluster.members() {
                 let (name, pid) = (cluster.name(member), cluster.pid(member));
@@ -85,14 +84,14 @@ fn note(record: &Record, name: &str, before: Option<(u32, Found)>, now: (u32, Fo
     if let Some(fault) = now.1.fault().filter(|_| before.1 != now.1) {
         record.breaks(name, fault);
     }
-    // It died and came back between two looks.
+    // The process died and restarted between two polls.
     if before.0 != now.0 && before.1 == Found::Runs && now.1 == Found::Runs {
         record.breaks(name, "killed");
         record.mends(name, "killed");
     }
 }
 
-/// Asks every master at once whom it takes for the leader of which term.
+/// Queries all masters concurrently and checks that no term has two leaders.
 async fn ask(cluster: &Cluster, client: &Client, record: &Record) {
     let mut looks = tokio::task::JoinSet::new();
     for address in cluster.masters() {

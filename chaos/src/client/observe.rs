@@ -1,5 +1,4 @@
-//! What masters, agents and disks hold of a drill, read through the public API only.
-//! Judges nothing. Next: `invariants.rs`.
+//! Reads a drill's objects from masters and agents through the public API.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,15 +12,15 @@ use crate::cluster::Cluster;
 /// Key of the label under which every object of a drill is reserved.
 pub const LABEL_KEY: &str = "drill";
 
-/// What is reserved under one label on one agent: `(name, thousandths)`, sorted. Groups are equal
-/// when they hold the same amounts, whatever the JSON they came in.
+/// The resources under one label on one agent, as sorted `(name, thousandths)` pairs. Equality
+/// ignores the original JSON.
 #[derive(Debug, Clone, Default)]
 pub struct Group {
-    /// Resources that are no volume.
+    /// Resources other than volumes.
     pub plain: Vec<(String, i64)>,
     /// Volumes by id.
     pub volumes: Vec<(String, i64)>,
-    /// The resources as they came, fit to be posted back.
+    /// The original JSON, which can be posted back.
     pub resources: Vec<Value>,
 }
 
@@ -34,13 +33,13 @@ impl PartialEq for Group {
 /// Groups by label.
 pub type Groups = BTreeMap<String, Group>;
 
-/// The groups of one `reserved_resources_full` whose label starts with `run`.
+/// Groups a `reserved_resources_full` by label, keeping the labels that start with `run`.
 ///
 /// # Errors
-/// When the answer has another shape than the Mesos API gives it.
+/// Fails if the JSON does not have the shape of the Mesos API.
 pub fn groups(reserved_full: &Value, run: &str) -> anyhow::Result<Groups> {
     let mut groups = Groups::new();
-    let roles = reserved_full.as_object().context("reserved_resources_full is no object")?;
+    let roles = reserved_full.as_object().context("reserved_resources_full is not an object")?;
     let resources = roles.values().filter_map(Value::as_array).flatten();
     for resource in resources {
         let Some(label) = label(resource).filter(|label| label.starts_with(run)) else {
@@ -74,17 +73,16 @@ pub(crate) fn milli(value: &Value) -> anyhow::Result<i64> {
     thousandths(value.as_f64().context("a scalar without value")?)
 }
 
-/// Thousandths, exactly: the decimal text is cut, no float is multiplied.
+/// Converts to thousandths through the decimal text, which avoids float rounding errors.
 pub(crate) fn thousandths(number: f64) -> anyhow::Result<i64> {
     let text = format!("{number:.3}").replace('.', "");
-    text.parse().with_context(|| format!("{number} is no amount"))
+    text.parse().with_context(|| format!("{number} is not a valid amount"))
 }
 
-/// Groups of each agent of the cluster, by the agent's place in the cluster's list, as the master
-/// at `address` has applied them.
+/// Returns each agent's groups, by agent index, from a stale read of the master at `address`.
 ///
 /// # Errors
-/// When the master does not answer or an agent is missing.
+/// Fails if the master does not respond or an agent is missing.
 pub async fn master(
     client: &Client,
     cluster: &Cluster,
@@ -110,7 +108,7 @@ pub fn slave<'a>(slaves: &'a Value, http: &str) -> Option<&'a Value> {
     listed(&slaves["slaves"], http)
 }
 
-/// The same among the agents that are unreachable.
+/// Like [`slave`], for unreachable agents.
 #[must_use]
 pub fn unreachable<'a>(slaves: &'a Value, http: &str) -> Option<&'a Value> {
     listed(&slaves["unreachable_slaves"], http)
@@ -123,19 +121,19 @@ fn listed<'a>(entries: &'a Value, http: &str) -> Option<&'a Value> {
     })
 }
 
-/// Groups that the agent at `address` has on its disk.
+/// Returns the groups that the agent at `address` has checkpointed.
 ///
 /// # Errors
-/// When the agent does not answer.
+/// Fails if the agent does not respond.
 pub async fn agent(client: &Client, address: &str, run: &str) -> anyhow::Result<Groups> {
     let state = client.get(address, "/state").await.map_err(|error| anyhow::anyhow!("{error}"))?;
     groups(&state["reserved_resources_full"], run)
 }
 
-/// Address and number of the master that leads and serves.
+/// Waits for a serving leader and returns its index.
 ///
 /// # Errors
-/// When none does within `deadline`.
+/// Fails if there is none within `deadline`.
 pub async fn leader(
     client: &Client,
     cluster: &Cluster,
@@ -144,7 +142,7 @@ pub async fn leader(
     wait::until("a leader", deadline, async || {
         let mut last = "no master".to_owned();
         for (place, master) in cluster.layout().masters.iter().enumerate() {
-            // Only a leader answers, and of no agent: all of them may be gigabytes.
+            // Only the leader returns 200. Filter out all agents, since the list may be gigabytes.
             match client.get(&master.http, "/slaves?slave_id=none").await {
                 Ok(_) => return Ok(place),
                 Err(error) => last = error,
@@ -155,11 +153,11 @@ pub async fn leader(
     .await
 }
 
-/// Waits until all `masters` have applied the same index with the same digest; returns it.
-/// Different digests at one index are an error at once: waiting cannot mend them.
+/// Waits until all `masters` have applied the same index, compares their digests and returns the
+/// index.
 ///
 /// # Errors
-/// When they differ, or do not agree within `deadline`.
+/// Fails at once if the digests differ, or if the indexes do not converge within `deadline`.
 pub async fn digests_agree(
     client: &Client,
     masters: &[String],
@@ -170,9 +168,9 @@ pub async fn digests_agree(
         for address in masters {
             let server = client.get(address, "/api/v1/server").await?;
             let index = server["digest"]["index"].as_u64();
-            let index = index.ok_or_else(|| format!("{address} names no digest: {server}"))?;
+            let index = index.ok_or_else(|| format!("{address} reports no digest: {server}"))?;
             if server["applied"].as_u64() != Some(index) {
-                return Err(format!("{address} applies: {server}"));
+                return Err(format!("{address} is still applying: {server}"));
             }
             seen.push((index, server["digest"]["sha256"].to_string()));
         }

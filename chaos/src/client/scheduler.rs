@@ -1,6 +1,5 @@
-//! A scheduler's side of the Mesos v1 scheduler API, in JSON: the stream of events in RecordIO,
-//! and the calls beside it. Follows no redirect by itself. Must not know what a framework wants.
-//! Next: `history.rs`.
+//! A JSON client of the Mesos v1 scheduler API: the RecordIO event stream and the calls. It does
+//! not follow redirects.
 
 use anyhow::{Context as _, bail};
 use serde_json::Value;
@@ -21,20 +20,20 @@ const LENGTH_BYTES_MAX: usize = 21;
 pub struct Subscription {
     /// Address of the master that serves it.
     pub address: String,
-    /// Its name, which every call of the framework must carry.
+    /// The stream id, which every call of the framework must carry.
     pub stream_id: String,
     response: reqwest::Response,
     records: Records,
 }
 
-/// What SUBSCRIBE came to.
+/// The result of SUBSCRIBE.
 #[derive(Debug)]
 pub enum Subscribed {
     /// The stream is open.
     Open(Box<Subscription>),
-    /// Not here; perhaps there.
+    /// This master is unavailable or not the leader; holds the leader's address if known.
     Elsewhere(Option<String>),
-    /// Not at all, for this reason.
+    /// Rejected for this reason.
     Refused(String),
 }
 
@@ -66,7 +65,7 @@ impl Client {
         }
     }
 
-    /// Any other call of a scheduler, to the master of its stream.
+    /// Sends any other scheduler call to the master that serves the stream.
     pub async fn schedule(&self, address: &str, stream_id: &str, call: &Value) -> Outcome {
         let url = self.url(address, PATH);
         self.post(&url, call, Some((STREAM_ID, stream_id))).await
@@ -74,14 +73,15 @@ impl Client {
 }
 
 impl Subscription {
-    /// The next event; none when the stream has ended, however that came.
+    /// Returns the next event, or `None` once the stream has ended for any reason.
     ///
     /// # Errors
-    /// When what comes is no RecordIO of JSON.
+    /// Fails if the data is not RecordIO-framed JSON.
     pub async fn next(&mut self) -> anyhow::Result<Option<Value>> {
         loop {
             if let Some(record) = self.records.next()? {
-                let event = serde_json::from_slice(&record).context("an event that is no JSON")?;
+                let event =
+                    serde_json::from_slice(&record).context("an event is not valid JSON")?;
                 return Ok(Some(event));
             }
             match self.response.chunk().await {
@@ -115,7 +115,7 @@ impl Records {
             return Ok(None);
         };
         let length = std::str::from_utf8(&self.bytes[..line])?.parse::<usize>();
-        let length = length.context("the length of a record is no number")?;
+        let length = length.context("the length of a record is not a number")?;
         let (begin, end) = (line + 1, line + 1 + length);
         if self.bytes.len() < end {
             return Ok(None);

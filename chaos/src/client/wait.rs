@@ -1,26 +1,26 @@
-//! Waiting for a state, with a deadline. The only place of this crate that lets time pass.
+//! Polling with deadlines. All of this crate's sleeps are here.
 
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-/// Pause between two looks.
+/// Polling interval.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// A short pause between two attempts of a client that is refused at once.
+/// Sleeps briefly between two attempts of a client.
 pub async fn pause() {
     tokio::time::sleep(Duration::from_millis(2)).await;
 }
 
-/// Lets a drawn time pass, so that what is broken is broken at any moment of what goes on.
+/// Sleeps for `time`, for example to inject a fault at a random moment.
 pub async fn some(time: Duration) {
     tokio::time::sleep(time).await;
 }
 
-/// Asks `probe` until it gives `Ok`, at most `deadline` long. `Err` says what is still missing.
+/// Polls `probe` until it returns `Ok`. Its `Err` describes what is still missing.
 ///
 /// # Errors
-/// When the deadline has passed; the message holds the last thing that was missing.
+/// Fails after `deadline`, with the last such description.
 pub async fn until<T, F>(what: &str, deadline: Duration, mut probe: F) -> anyhow::Result<T>
 where
     F: AsyncFnMut() -> Result<T, String>,

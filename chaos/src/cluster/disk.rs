@@ -1,5 +1,5 @@
-//! Volume directories on an agent's own disk, and the marker that a drill keeps in each. Knows
-//! where they lie, not which should be there. Next: `namespace.rs`.
+//! Inspects the volume directories on an agent's disk, and the marker file that a drill writes into
+//! each.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,36 +11,36 @@ use crate::drills::workload::ROLE;
 /// Name of the marker.
 const MARKER: &str = "marker";
 
-/// Lines of a marker: more than one block of any disk.
+/// Lines in a marker, enough to span several disk blocks.
 const MARKER_LINES: usize = 400;
 
-/// What lies in a volume.
+/// The contents of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Contents {
     /// Nothing.
     Empty,
-    /// The marker of this volume, whole.
+    /// Only this volume's marker, intact.
     Marked,
     /// Anything else.
     Other(String),
 }
 
-/// Where the volumes of the drills' role lie below a work directory.
+/// Returns the directory of the drill role's volumes.
 #[must_use]
 pub fn folder(work_dir: &Path) -> PathBuf {
     work_dir.join("volumes/roles").join(ROLE)
 }
 
-/// The volume directories below `work_dir` whose names begin with `run`, with what lies in them.
+/// Returns the contents of the volumes under `work_dir` whose ids start with `run`.
 ///
 /// # Errors
-/// When the disk cannot be read.
+/// Fails if the disk cannot be read.
 pub fn volumes(work_dir: &Path, run: &str) -> io::Result<BTreeMap<String, Contents>> {
     let mut found = BTreeMap::new();
     for path in entries(&folder(work_dir))? {
         let Some(id) = path.file_name().and_then(|name| name.to_str()) else { continue };
         if id.starts_with(run) {
-            // One that is being removed under our eyes is gone.
+            // A directory that is being removed concurrently counts as gone.
             match contents(&path, id) {
                 Ok(contents) => found.insert(id.to_owned(), contents),
                 Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -51,10 +51,10 @@ pub fn volumes(work_dir: &Path, run: &str) -> io::Result<BTreeMap<String, Conten
     Ok(found)
 }
 
-/// Directories of destroyed volumes that are not removed yet.
+/// Lists the directories of destroyed volumes that await removal.
 ///
 /// # Errors
-/// When the disk cannot be read.
+/// Fails if the disk cannot be read.
 pub fn trash(work_dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut waiting = Vec::new();
     for owner in entries(&work_dir.join(".trash"))? {
@@ -63,20 +63,20 @@ pub fn trash(work_dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(waiting)
 }
 
-/// Puts the marker into a volume, durably.
+/// Writes and syncs a volume's marker.
 ///
 /// # Errors
-/// When it cannot be written.
+/// Fails if it cannot be written.
 pub fn mark(work_dir: &Path, id: &str) -> io::Result<()> {
     let mut file = File::create(folder(work_dir).join(id).join(MARKER))?;
     file.write_all(text(id).as_bytes())?;
     file.sync_all()
 }
 
-/// Copies a directory with all that lies below it.
+/// Copies a directory recursively.
 ///
 /// # Errors
-/// When anything cannot be read or written.
+/// Fails on any I/O error.
 pub fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for path in entries(from)? {
@@ -93,10 +93,10 @@ pub fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes a directory with all that lies below it, if it is there.
+/// Removes a directory recursively, if it exists.
 ///
 /// # Errors
-/// When anything cannot be removed.
+/// Fails on any other I/O error.
 pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -126,7 +126,7 @@ fn text(id: &str) -> String {
     (0..MARKER_LINES).map(|line| format!("{line} of {id}\n")).collect()
 }
 
-/// What lies in a directory; nothing when it is not there.
+/// Lists a directory; a missing one is empty.
 fn entries(path: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.map(|entry| entry.map(|entry| entry.path())).collect(),

@@ -1,6 +1,11 @@
-//! A local cluster on disk: `cluster.json`, the processes it names, their end and their new start.
-//! A pid counts only if its start time and arguments match, so that nobody else's process is ever
-//! signalled. Must not know what a reservation is. Next: `client.rs`.
+//! A local cluster, described by `cluster.json`, and control of its processes. A pid counts only if
+//! its start time and arguments match, so that a reused pid is never signalled.
+//!
+//! - `process.rs`: spawning, signals and `/proc`
+//! - `disk.rs`: volume directories and markers
+//! - `namespace.rs`: mount and network namespaces
+//! - `proxy.rs`: TCP proxies that inject network faults
+//! - `network.rs`: a virtual network between all processes
 
 pub mod disk;
 pub mod namespace;
@@ -21,19 +26,19 @@ use serde::{Deserialize, Serialize};
 use self::process::Signal;
 use crate::client::wait;
 
-/// File that names the processes. Its layout is part of the contract.
+/// The file that lists the processes. External tools rely on its format.
 const CLUSTER_FILE: &str = "cluster.json";
 
-/// File beside it: start time by pid, in the kernel's clock ticks.
+/// The file that maps pids to start times, in kernel clock ticks.
 const STARTED_FILE: &str = "started.json";
 
-/// Time a process gets to end after each signal; an agent ends its tasks in it.
+/// How long a process may take to exit after each signal, including an agent's task shutdown.
 const END_DEADLINE: Duration = Duration::from_secs(15);
 
 /// `cluster.json`: the processes of a local cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
-    /// The masters, by rising id.
+    /// The masters, by ascending id.
     pub masters: Vec<MasterEntry>,
     /// The agents.
     pub agents: Vec<AgentEntry>,
@@ -42,7 +47,7 @@ pub struct Layout {
 /// One master process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterEntry {
-    /// Its number.
+    /// The master's id.
     pub id: u64,
     /// Public address, `host:port`.
     pub http: String,
@@ -61,7 +66,7 @@ pub struct MasterEntry {
 /// One agent process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentEntry {
-    /// Its name in this file only.
+    /// A name that is used only in this file.
     pub name: String,
     /// Public address, `host:port`.
     pub http: String,
@@ -75,7 +80,7 @@ pub struct AgentEntry {
     pub argv: Vec<String>,
 }
 
-/// Names one process of a cluster by its place in the [`Layout`].
+/// Identifies a process by its index in the [`Layout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Member {
     /// The n-th master of the list.
@@ -94,7 +99,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A new cluster in `dir`, nothing of it started.
+    /// Creates a cluster in `dir` without starting anything.
     #[must_use]
     pub fn new(dir: PathBuf, layout: Layout) -> Self {
         Self { dir, layout, started: BTreeMap::new(), children: Vec::new() }
@@ -106,17 +111,17 @@ impl Cluster {
         dir.join(CLUSTER_FILE).exists()
     }
 
-    /// Reads the cluster of `dir`.
+    /// Reads the cluster in `dir`.
     ///
     /// # Errors
-    /// When there is none, or its file cannot be read.
+    /// Fails if there is none or its file is invalid.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join(CLUSTER_FILE);
         let text = fs::read_to_string(&path)
             .with_context(|| format!("no cluster in {}", dir.display()))?;
         let layout = serde_json::from_str(&text)
             .with_context(|| format!("{} is not readable", path.display()))?;
-        // A missing or torn file of start times only makes the check by arguments stand alone.
+        // Without valid start times, processes are identified by their arguments alone.
         let started = fs::read_to_string(dir.join(STARTED_FILE))
             .ok()
             .and_then(|text| serde_json::from_str(&text).ok())
@@ -148,7 +153,7 @@ impl Cluster {
         self.layout.masters.iter().map(|master| master.http.clone()).collect()
     }
 
-    /// How the process is called in messages: `master 1`, `agent1`.
+    /// Returns the process's name in messages: `master 1`, `agent1`.
     #[must_use]
     pub fn name(&self, member: Member) -> String {
         match member {
@@ -197,7 +202,7 @@ impl Cluster {
         }
     }
 
-    /// Makes `program` the one that later starts run, arguments unchanged.
+    /// Sets the executable for later starts, keeping the arguments.
     pub fn set_program(&mut self, member: Member, program: &str) {
         let argv = match member {
             Member::Master(place) => &mut self.layout.masters[place].argv,
@@ -208,7 +213,7 @@ impl Cluster {
         }
     }
 
-    /// Makes `--name=value` a flag of later starts, in place of the one of that name.
+    /// Sets `--name=value` for later starts, replacing any flag of that name.
     pub fn set_flag(&mut self, member: Member, name: &str, value: &str) {
         let argv = match member {
             Member::Master(place) => &mut self.layout.masters[place].argv,
@@ -219,46 +224,45 @@ impl Cluster {
         argv.push(format!("{prefix}{value}"));
     }
 
-    /// Adds a master to the list, and gives its place.
+    /// Adds a master and returns its index.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn add_master(&mut self, master: MasterEntry) -> anyhow::Result<usize> {
         self.layout.masters.push(master);
         self.save()?;
         Ok(self.layout.masters.len() - 1)
     }
 
-    /// Takes a master off the list; those after it move up.
+    /// Removes a master, which shifts the indexes after it.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn remove_master(&mut self, place: usize) -> anyhow::Result<()> {
         self.layout.masters.remove(place);
         self.save()
     }
 
-    /// Adds an agent to the list, and gives its place.
+    /// Adds an agent and returns its index.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn add_agent(&mut self, agent: AgentEntry) -> anyhow::Result<usize> {
         self.layout.agents.push(agent);
         self.save()?;
         Ok(self.layout.agents.len() - 1)
     }
 
-    /// Takes the last agent off the list again.
+    /// Removes the last agent.
     ///
     /// # Errors
-    /// When the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn remove_last_agent(&mut self) -> anyhow::Result<()> {
         self.layout.agents.pop();
         self.save()
     }
 
-    /// Status with which the process ended; none while it runs, or when another process than
-    /// this one started it.
+    /// Returns the exit code, or `None` if the process is running or is not our child.
     pub fn exit_code(&mut self, member: Member) -> Option<i32> {
         let pid = self.pid(member);
         let child = self.children.iter_mut().find(|child| child.id() == pid)?;
@@ -275,32 +279,32 @@ impl Cluster {
         if known.is_some_and(|known| *known != started) {
             return false;
         }
-        // What was started here may still be turning into its program, which masters and agents do
-        // twice. Its arguments are then its parent's or a wrapper's, or break off in the middle.
+        // Our own child may be in the middle of an exec (masters and agents do two), when its
+        // arguments are its parent's, a wrapper's, or truncated.
         if self.children.iter().any(|child| child.id() == pid) {
             return known.is_some();
         }
         let arguments = process::arguments(pid);
-        // Somebody who starts a process by hand writes its pid only: then the arguments decide.
-        // One that is ending has lost its arguments already: then the start time does.
+        // A process started by hand has no recorded start time, so its arguments decide. An exiting
+        // process has no arguments, so its start time decides.
         (arguments.is_empty() && known.is_some()) || arguments == self.argv(member)
     }
 
-    /// Whether the process was killed a moment ago and is still being cleared away.
+    /// Returns whether the process has been killed but has not finished exiting.
     #[must_use]
     pub fn is_ending(&self, member: Member) -> bool {
         self.is_alive(member) && process::is_ending(self.pid(member))
     }
 
-    /// Starts the process with its stored arguments and writes its pid back.
+    /// Starts the process with its stored arguments and saves its pid.
     ///
     /// # Errors
-    /// When it cannot be started, or the file cannot be written.
+    /// Fails if it cannot be started or the file cannot be written.
     pub fn start(&mut self, member: Member) -> anyhow::Result<()> {
         self.start_under(member, &[])
     }
 
-    /// The same by a program that turns into the process with these arguments, such as `nsenter`.
+    /// Starts the process through a wrapper that execs it, such as `nsenter`.
     ///
     /// # Errors
     /// As [`Cluster::start`].
@@ -322,10 +326,10 @@ impl Cluster {
         self.save()
     }
 
-    /// Sends `signal` if the process still runs.
+    /// Sends `signal` if the process is running.
     ///
     /// # Errors
-    /// When the signal may not be sent.
+    /// Fails if the signal is not permitted.
     pub fn signal(&self, member: Member, signal: Signal) -> anyhow::Result<()> {
         if self.is_alive(member) {
             process::signal(self.pid(member), signal)
@@ -334,10 +338,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until none of `members` runs.
+    /// Waits until all `members` have exited.
     ///
     /// # Errors
-    /// When one still runs after the deadline.
+    /// Fails if one is still running after `deadline`.
     pub async fn ended(&self, members: &[Member], deadline: Duration) -> anyhow::Result<()> {
         wait::until("processes end", deadline, async || {
             match members.iter().find(|member| self.is_alive(**member)) {
@@ -348,18 +352,18 @@ impl Cluster {
         .await
     }
 
-    /// Ends `members`: SIGTERM, and SIGKILL for those that do not obey.
+    /// Stops `members` with SIGTERM, then SIGKILL.
     ///
     /// # Errors
-    /// When one cannot be signalled, or survives both.
+    /// Fails if one cannot be signalled or survives both.
     pub async fn stop_members(&self, members: &[Member]) -> anyhow::Result<()> {
         self.end(members, &[Signal::TERM, Signal::KILL]).await
     }
 
-    /// Ends `members` by one signal after the other, for as long as any of them runs.
+    /// Sends each of `signals` in turn until all `members` have exited.
     ///
     /// # Errors
-    /// When one cannot be signalled, or survives all.
+    /// Fails if one cannot be signalled or survives them all.
     pub async fn end(&self, members: &[Member], signals: &[Signal]) -> anyhow::Result<()> {
         for signal in signals.iter().copied() {
             for member in members {
@@ -369,13 +373,13 @@ impl Cluster {
                 return Ok(());
             }
         }
-        bail!("a process of {} cannot be ended", self.dir.display())
+        bail!("a process of {} cannot be stopped", self.dir.display())
     }
 
-    /// Writes both files, each in one step: a reader never sees half of one.
+    /// Writes both files, each atomically.
     ///
     /// # Errors
-    /// When the directory cannot be written.
+    /// Fails if the directory is not writable.
     pub fn save(&mut self) -> anyhow::Result<()> {
         let pids: Vec<u32> = self.members().map(|member| self.pid(member)).collect();
         self.started.retain(|pid, _| pids.contains(pid));
@@ -448,7 +452,7 @@ mod tests {
         cluster.start_under(Member::Agent(0), &never_through).unwrap();
         let pid = cluster.pid(Member::Agent(0));
         let stands = async || process::is_stopped(pid).then_some(()).ok_or_else(|| "runs".into());
-        wait::until("it stands", END_DEADLINE, stands).await.unwrap();
+        wait::until("it is stopped", END_DEADLINE, stands).await.unwrap();
         let is_alive = cluster.is_alive(Member::Agent(0));
         process::signal(pid, Signal::KILL).unwrap();
         assert!(is_alive);

@@ -1,6 +1,6 @@
-//! Namespaces of the kernel for what only some processes shall meet: a small disk, a network of
-//! their own. A process of ours holds each and dies with this one; others enter by `nsenter`.
-//! Needs root, or a kernel that gives users namespaces. Next: `proxy.rs`.
+//! Linux namespaces that give selected processes a small disk or their own network. A holder
+//! process keeps each one alive and exits with this process; others enter through `nsenter`.
+//! Requires root or unprivileged user namespaces.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -9,14 +9,14 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, bail};
 
-/// Word that a holder says when all is made.
+/// The line that a holder prints when its setup is complete.
 const READY: &str = "ready";
 
 /// Mounts a small disk on the directory `$1`, `$2` kilobytes of it.
 const SMALL_DISK: &str =
     "mount -t tmpfs -o size=$2k,nr_inodes=1024,mode=0755 none \"$1\" && echo ready && exec cat";
 
-/// Makes the loopback of a new network usable.
+/// Brings up the loopback interface of a new network namespace.
 const NETWORK: &str = "ip link set lo up && echo ready && exec cat";
 
 /// Bytes written at once while a disk is filled.
@@ -31,16 +31,16 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// One in which `dir` is an empty disk of so many kilobytes.
+    /// Creates a mount namespace in which `dir` is an empty tmpfs of the given size.
     ///
     /// # Errors
-    /// When the kernel or the tools of this machine do not give one; says what is missing.
+    /// Fails if the kernel or the installed tools do not support it.
     pub fn with_small_disk(dir: &Path, kilobytes: u64) -> anyhow::Result<Self> {
-        let dir = dir.to_str().context("a directory whose name is no UTF-8")?;
+        let dir = dir.to_str().context("the directory name is not UTF-8")?;
         Self::hold("--mount", SMALL_DISK, &[dir, &kilobytes.to_string()])
     }
 
-    /// One with a network of its own, that has a loopback and nothing else.
+    /// Creates a network namespace with only a loopback interface.
     ///
     /// # Errors
     /// As [`Namespace::with_small_disk`].
@@ -78,7 +78,7 @@ impl Namespace {
         self.holder.id()
     }
 
-    /// Words before a command that let it run inside.
+    /// Returns the command prefix that runs a program inside the namespace.
     #[must_use]
     pub fn wrapper(&self) -> Vec<String> {
         let mut words = vec!["nsenter".to_owned(), format!("--target={}", self.pid())];
@@ -89,13 +89,13 @@ impl Namespace {
         words
     }
 
-    /// Runs a program inside, to its end.
+    /// Runs a program inside the namespace and waits for it.
     ///
     /// # Errors
-    /// When it cannot be started, or fails; says how.
+    /// Fails if it cannot be started or exits with an error.
     pub fn run(&self, program: &str, arguments: &[&str]) -> anyhow::Result<()> {
         let wrapper = self.wrapper();
-        let (first, words) = wrapper.split_first().context("a wrapper has words")?;
+        let (first, words) = wrapper.split_first().context("the wrapper is empty")?;
         let output = Command::new(first).args(words).arg(program).args(arguments).output()?;
         if !output.status.success() {
             bail!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim());
@@ -103,7 +103,7 @@ impl Namespace {
         Ok(())
     }
 
-    /// How a path inside is called outside.
+    /// Maps a path inside the namespace to one that is reachable from outside.
     #[must_use]
     pub fn path(&self, inside: &Path) -> PathBuf {
         let below = inside.strip_prefix("/").unwrap_or(inside);
@@ -113,27 +113,27 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        // It may have ended by itself, which is as good.
+        // The holder may already have exited.
         let _ended = self.holder.kill();
         let _reaped = self.holder.wait();
     }
 }
 
-/// What a full disk has none of.
+/// The resource that a full disk has run out of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Space {
-    /// Room for data.
+    /// Data blocks.
     Bytes,
-    /// Room for one more file or directory.
+    /// Inodes.
     Entries,
 }
 
-/// Fills the disk of the directory `ballast`, which is made, to the last byte or entry.
+/// Creates the directory `ballast` and fills its disk completely.
 ///
 /// # Errors
-/// When the disk fails otherwise.
+/// Fails on any error other than a full disk.
 pub fn fill(ballast: &Path, space: Space) -> anyhow::Result<()> {
-    fs::create_dir(ballast).context("a directory that fills a disk")?;
+    fs::create_dir(ballast).context("cannot create the ballast directory")?;
     match space {
         Space::Bytes => fill_bytes(&ballast.join("bytes")),
         Space::Entries => fill_entries(ballast),
@@ -145,7 +145,7 @@ fn fill_entries(ballast: &Path) -> anyhow::Result<()> {
         match File::create(ballast.join(number.to_string())) {
             Ok(_) => {}
             Err(error) if error.kind() == std::io::ErrorKind::StorageFull => break,
-            Err(error) => return Err(error).context("a file that fills a disk"),
+            Err(error) => return Err(error).context("cannot write a ballast file"),
         }
     }
     Ok(())
@@ -159,18 +159,18 @@ fn fill_bytes(path: &Path) -> anyhow::Result<()> {
         match file.write(&block[..size]) {
             Ok(_) => {}
             Err(error) if error.kind() == std::io::ErrorKind::StorageFull => size /= 2,
-            Err(error) => return Err(error).context("a file that fills a disk"),
+            Err(error) => return Err(error).context("cannot write a ballast file"),
         }
     }
     Ok(())
 }
 
-/// Gives the space back.
+/// Removes the ballast.
 ///
 /// # Errors
-/// When the directory cannot be removed.
+/// Fails if the directory cannot be removed.
 pub fn free(ballast: &Path) -> anyhow::Result<()> {
-    fs::remove_dir_all(ballast).with_context(|| format!("{} stays", ballast.display()))
+    fs::remove_dir_all(ballast).with_context(|| format!("cannot remove {}", ballast.display()))
 }
 
 #[cfg(test)]

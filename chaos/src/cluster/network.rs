@@ -1,7 +1,6 @@
-//! A network for a whole cluster on one machine: each process gets a host of its own, with every
-//! address as before, and every pair of them a line that can be cut, slowed down or made one-way. A
-//! packet filter can drop what is sent to a port, as a firewall would. Must not know what is
-//! drilled. Next: `record.rs`.
+//! A virtual network for a cluster on one machine. Each process runs in its own network namespace
+//! with its usual addresses, and each pair is joined by a proxied link that can be cut, delayed or
+//! made one-way. An nftables filter can drop packets to a port.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +13,10 @@ use crate::cluster::namespace::Namespace;
 use crate::cluster::proxy::{Door, Line, Way};
 use crate::cluster::{Cluster, Member, proxy};
 
-/// One end of a line.
+/// One end of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
-    /// Where this process is, and whoever else calls the cluster.
+    /// The host's own namespace, with the drill and any other clients.
     Outside,
     /// A process of the cluster.
     Process(Member),
@@ -26,26 +25,26 @@ pub enum End {
 /// Program that sets the kernel's packet filter.
 const NFT: &str = "nft";
 
-/// What drops packets, in every host; and its end, also where it never was.
+/// The nftables rules that create the filter chain, and that remove it even if it is absent.
 const FILTER: &str = "add table inet drill; \
     add chain inet drill arrives { type filter hook input priority 0 ; }";
 const NO_FILTER: &str = "add table inet drill; delete table inet drill";
 
-/// The network. It ends with this value.
+/// The virtual network; dropping it closes all links.
 #[derive(Debug)]
 pub struct Web {
     hosts: BTreeMap<Member, (Namespace, Door)>,
-    /// By who calls, and who is called.
+    /// Link states by (caller, callee).
     lines: BTreeMap<(End, End), watch::Sender<Line>>,
     links: JoinSet<()>,
     has_filter: bool,
 }
 
 impl Web {
-    /// Lays the lines between the processes of a cluster, none of which may run yet.
+    /// Creates the namespaces and links. No process of the cluster may be running.
     ///
     /// # Errors
-    /// When this machine gives no namespaces, or an address is taken.
+    /// Fails if namespaces are unavailable or an address is in use.
     pub async fn lay(cluster: &Cluster) -> anyhow::Result<Self> {
         let mut hosts = BTreeMap::new();
         for member in cluster.members() {
@@ -81,14 +80,14 @@ impl Web {
         Ok(())
     }
 
-    /// Words before a command that let it run on the host of `member`.
+    /// Returns the command prefix that runs a program in the namespace of `member`.
     #[must_use]
     pub fn wrapper(&self, member: Member) -> Vec<String> {
         self.hosts[&member].0.wrapper()
     }
 
-    /// Changes what passes between two ends, seen from the first: with [`Line::CallerOnly`] only
-    /// what it says is heard, whoever called.
+    /// Sets the state of the link between two ends, as seen from `from`: with `CallerOnly` only its
+    /// data passes, whichever end opened the connection.
     pub fn set(&self, from: End, to: End, line: Line) {
         for (way, line) in [((from, to), line), ((to, from), line.seen_from_the_other_side())] {
             if let Some(known) = self.lines.get(&way) {
@@ -97,10 +96,10 @@ impl Web {
         }
     }
 
-    /// Opens every line and drops nothing any more.
+    /// Restores all links and removes the packet filter.
     ///
     /// # Errors
-    /// When the packet filter cannot be changed.
+    /// Fails if the packet filter cannot be changed.
     pub fn heal(&self) -> anyhow::Result<()> {
         for line in self.lines.values() {
             line.send_replace(Line::Open);
@@ -114,10 +113,10 @@ impl Web {
         self.has_filter
     }
 
-    /// Drops all packets to a port, on every host: those who sent them are told nothing.
+    /// Silently drops all packets to the port of `address`, in every namespace.
     ///
     /// # Errors
-    /// When there is no packet filter on this machine.
+    /// Fails if nftables is unavailable.
     pub fn drop_packets_to(&self, address: &str) -> anyhow::Result<()> {
         let port = address.rsplit(':').next().context("an address without a port")?;
         self.filter(&format!("{FILTER}; add rule inet drill arrives tcp dport {port} drop"))
@@ -130,13 +129,13 @@ impl Web {
         Ok(())
     }
 
-    /// Ends all lines, and gives their addresses back.
+    /// Closes all links and releases their addresses.
     pub async fn end(mut self) {
         self.links.shutdown().await;
     }
 }
 
-/// The addresses of a process that another end calls.
+/// Returns the addresses of `to` that `from` connects to.
 fn called(cluster: &Cluster, from: End, to: Member) -> Vec<&str> {
     let listens = cluster.listens(to);
     match (from, to) {

@@ -1,5 +1,4 @@
-//! What the kernel knows of a process: whether it lives, since when, with which arguments.
-//! Starts and ends processes. Must not know what they are. Next: `cluster.rs`.
+//! Spawns and signals processes, and reads their state from `/proc`.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -11,11 +10,11 @@ use rustix::process::{Pid, kill_process};
 
 pub use rustix::process::Signal;
 
-/// Prefix of the environment variables that stand for flags. A started process gets none of
-/// them: its stored arguments alone say how it runs, today and when it is started again.
+/// Prefix of the environment variables that set flags. They are not passed on, so that the stored
+/// arguments alone configure a process, including after a restart.
 const FLAG_ENVIRONMENT: &str = "HOLDFAST_";
 
-/// The variables of that prefix that are passed on: what is logged, and how.
+/// The logging variables, which are passed on despite that prefix.
 const LOG_ENVIRONMENT: [&str; 2] = ["HOLDFAST_LOG", "HOLDFAST_LOG_FORMAT"];
 
 /// A file of `/proc/PID`, empty if the process is gone. The name in it need not be UTF-8.
@@ -23,13 +22,13 @@ fn read(pid: u32, file: &str) -> String {
     String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default()).into()
 }
 
-/// Clock ticks between the kernel's start and the start of process `pid`; none when there is no
-/// such process, or only its remains. A zombie whose other threads are still ending is no remains:
-/// its sockets and files are open until the last of them is gone.
+/// Returns the start time of `pid` in clock ticks since boot, or `None` if it does not exist or is
+/// a zombie. A zombie whose other threads are still exiting counts as running, because its sockets
+/// and files stay open until the last thread is gone.
 #[must_use]
 pub fn started(pid: u32) -> Option<u64> {
     let stat = read(pid, "stat");
-    // The name stands in parentheses and may hold anything, so fields count from the last one.
+    // The parenthesized name may contain anything, so count fields from the last `)`.
     let (_, fields) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
     // Of the fields of proc(5), state is number 3, the count of threads 20, the start time 22.
@@ -46,8 +45,7 @@ const EXITING: u64 = 4;
 /// SIGKILL in a set of pending signals.
 const PENDING_KILL: u64 = 1 << 8;
 
-/// Whether process `pid` is ending, or has been killed and does not know it yet. It counts as
-/// started until the kernel has cleared it away.
+/// Returns whether `pid` is exiting or has a pending SIGKILL.
 #[must_use]
 pub fn is_ending(pid: u32) -> bool {
     let (stat, status) = (read(pid, "stat"), read(pid, "status"));
@@ -62,7 +60,7 @@ pub fn is_ending(pid: u32) -> bool {
         || pending.into_iter().any(|set| set & PENDING_KILL != 0)
 }
 
-/// Whether process `pid` was stopped by a signal, and stands still.
+/// Returns whether `pid` is stopped by a signal.
 #[must_use]
 pub fn is_stopped(pid: u32) -> bool {
     let stat = read(pid, "stat");
@@ -79,7 +77,7 @@ pub fn arguments(pid: u32) -> Vec<String> {
     parts
 }
 
-/// Processes that work in `folder` or below it, whoever started them.
+/// Lists the processes whose working directory is in `folder`.
 #[must_use]
 pub fn working_in(folder: &Path) -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -90,11 +88,11 @@ pub fn working_in(folder: &Path) -> Vec<u32> {
     pids.filter(is_there).collect()
 }
 
-/// Starts `argv` in a process group of its own, so that a signal to the terminal's group does not
-/// reach it, with both outputs appended to `log`.
+/// Spawns `argv` with its output appended to `log`, in its own process group so that terminal
+/// signals do not reach it.
 ///
 /// # Errors
-/// When the log cannot be opened or the program cannot be started.
+/// Fails if the log cannot be opened or the program cannot be started.
 pub fn spawn(argv: &[String], log: &Path) -> io::Result<Child> {
     let (program, arguments) = argv
         .split_first()
@@ -116,10 +114,10 @@ pub fn spawn(argv: &[String], log: &Path) -> io::Result<Child> {
         .spawn()
 }
 
-/// Sends `signal` to process `pid`. A process that has ended meanwhile is no error.
+/// Sends `signal` to `pid`; a process that has already exited is not an error.
 ///
 /// # Errors
-/// When the signal may not be sent.
+/// Fails if the signal is not permitted.
 pub fn signal(pid: u32, signal: Signal) -> io::Result<()> {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no process id"))?;

@@ -1,6 +1,5 @@
-//! Connections through the drill's own hands, so that they can be cut, cut one way, or slowed
-//! down. What is held back is passed on later, as TCP would after a broken line. Knows bytes only.
-//! Next: `web.rs`.
+//! TCP proxies that can cut, delay or block one direction of a connection. Blocked data is
+//! delivered when the link heals, as TCP retransmission would do.
 
 use std::fs::File;
 use std::net::TcpListener as StdListener;
@@ -22,24 +21,24 @@ use crate::cluster::namespace::Namespace;
 /// Bytes passed on at once.
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// What a link does with bytes.
+/// The state of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Line {
-    /// Passes them on.
+    /// Forwards all data.
     Open,
-    /// Holds all of them back.
+    /// Holds back data in both directions.
     Cut,
     /// Closes every connection, and new ones at once.
     Broken,
-    /// Passes on only what the one that called says.
+    /// Forwards only the data of the side that connected.
     CallerOnly,
-    /// Passes on only what the one that was called says.
+    /// Forwards only the data of the side that accepted.
     CalledOnly,
-    /// Passes them on this much later.
+    /// Forwards data after this delay.
     Slow(Duration),
 }
 
-/// Who says something on a connection.
+/// The sender of data on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Side {
     Caller,
@@ -56,7 +55,7 @@ impl Line {
         }
     }
 
-    /// The same line for connections that the other side makes.
+    /// Returns the equivalent state for connections in the opposite direction.
     #[must_use]
     pub fn seen_from_the_other_side(self) -> Self {
         match self {
@@ -67,7 +66,7 @@ impl Line {
     }
 }
 
-/// A thread that opens sockets in another network.
+/// A handle to a thread that opens sockets in another network namespace.
 #[derive(Debug, Clone)]
 pub struct Door(thread_channel::Sender<Wish>);
 
@@ -78,15 +77,15 @@ enum Wish {
 }
 
 impl Door {
-    /// A door into the network of `namespace`.
+    /// Starts a thread in the network of `namespace`.
     ///
     /// # Errors
-    /// When the kernel does not let this process in.
+    /// Fails if the namespace cannot be entered.
     pub fn into(namespace: &Namespace) -> anyhow::Result<Self> {
         let network = File::open(format!("/proc/{}/ns/net", namespace.pid()))?;
         let (wishes, inbox) = thread_channel::channel();
         let (entered, has_entered) = thread_channel::channel();
-        // Only this thread moves: the others stay where they are.
+        // `setns` affects only the calling thread.
         thread::Builder::new().name("drill-door".to_owned()).spawn(move || {
             let moved =
                 move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network));
@@ -111,14 +110,14 @@ impl Door {
     async fn connect(&self, address: &str) -> anyhow::Result<TcpStream> {
         let (answer, socket) = oneshot::channel();
         self.0.send(Wish::Connect(answer))?;
-        // Out here, because an address that says nothing must not hold up the next wish.
+        // Connect on this side, so that an unresponsive address does not block the thread.
         Ok(socket.await??.connect(address.parse()?).await?)
     }
 }
 
 fn grant(inbox: &thread_channel::Receiver<Wish>) {
     while let Ok(wish) = inbox.recv() {
-        // One that does not wait for its answer any more needs none.
+        // The requester may have dropped the receiver.
         match wish {
             Wish::Listen(address, answer) => drop(answer.send(StdListener::bind(address))),
             Wish::Connect(answer) => drop(answer.send(TcpSocket::new_v4())),
@@ -126,21 +125,21 @@ fn grant(inbox: &thread_channel::Receiver<Wish>) {
     }
 }
 
-/// Links between a network of its own and the one outside. They end with this value.
+/// Links between one network namespace and the host's; dropping this closes them.
 #[derive(Debug)]
 pub struct Links {
     line: watch::Sender<Line>,
-    /// The line that is never cut.
+    /// Keeps the inbound link open.
     _always: watch::Sender<Line>,
     links: JoinSet<()>,
 }
 
-/// Where a connection goes on.
+/// The destination of a proxied connection.
 #[derive(Debug, Clone)]
 pub(crate) enum Way {
-    /// In the network of this process.
+    /// An address in this process's network.
     Here(String),
-    /// In the network behind the door.
+    /// An address in another network namespace.
     Behind(Door, String),
 }
 
@@ -154,11 +153,11 @@ impl Way {
 }
 
 impl Links {
-    /// Lets those inside reach the `outside` addresses under the same names, on a line that can be
-    /// cut, and those outside reach the `inside` address, always.
+    /// Proxies the `outside` addresses into the namespace over a link that can be cut, and the
+    /// `inside` address out of it over one that stays open.
     ///
     /// # Errors
-    /// When an address cannot be listened on.
+    /// Fails if an address cannot be bound.
     pub async fn lay(door: &Door, outside: &[String], inside: &str) -> anyhow::Result<Self> {
         let line = watch::Sender::new(Line::Open);
         let mut links = JoinSet::new();
@@ -173,18 +172,18 @@ impl Links {
         Ok(Self { line, _always: always, links })
     }
 
-    /// Changes what the line does, for open connections and new ones.
+    /// Sets the link's state, for existing and new connections.
     pub fn set(&self, line: Line) {
         self.line.send_replace(line);
     }
 
-    /// Ends all links, and gives their addresses back.
+    /// Closes all links and releases their addresses.
     pub async fn end(mut self) {
         self.links.shutdown().await;
     }
 }
 
-/// Passes every connection on, until it is dropped.
+/// Proxies connections until it is dropped.
 pub(crate) async fn serve(listener: TcpListener, line: watch::Receiver<Line>, way: Way) {
     let mut connections = JoinSet::new();
     while let Ok((caller, _)) = listener.accept().await {
@@ -194,16 +193,16 @@ pub(crate) async fn serve(listener: TcpListener, line: watch::Receiver<Line>, wa
             continue;
         }
         connections.spawn(async move {
-            // A connection that cannot be made is closed: the caller sees a refusal.
+            // If the upstream connection fails, close the caller's too.
             let Ok(called) = way.connect().await else { return };
-            // Small messages go at once, as they would without a link.
+            // Disable Nagle's algorithm, so that the proxy adds no delay.
             let _set = (caller.set_nodelay(true), called.set_nodelay(true));
             let (from_caller, to_caller) = caller.into_split();
             let (from_called, to_called) = called.into_split();
             let there = pass(from_caller, to_called, Side::Caller, line.clone());
             let back = pass(from_called, to_caller, Side::Called, line.clone());
             let mut line = line;
-            // Dropping either loses bytes, as a broken line does.
+            // Dropping the copy futures loses data, as a connection reset does.
             tokio::select! {
                 _ = async { tokio::join!(there, back) } => {}
                 _ = line.wait_for(|line| *line == Line::Broken) => {}
@@ -212,7 +211,7 @@ pub(crate) async fn serve(listener: TcpListener, line: watch::Receiver<Line>, wa
     }
 }
 
-/// Passes one side's bytes on until it ends, or the other cannot take them.
+/// Copies one direction until either side closes.
 async fn pass(
     mut from: tokio::net::tcp::OwnedReadHalf,
     mut to: tokio::net::tcp::OwnedWriteHalf,
@@ -222,7 +221,7 @@ async fn pass(
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         let count = from.read(&mut chunk).await.unwrap_or_default();
-        // Also the end of a connection is heard only when the line lets it through.
+        // The end of the stream is also held back while the link is blocked.
         let passing = line.wait_for(|line| line.passes(side)).await.map(|line| *line);
         match passing {
             Ok(Line::Slow(time)) => wait::some(time).await,
@@ -254,7 +253,7 @@ mod tests {
         other.read_exact(&mut byte).await.unwrap();
         assert_eq!(&byte, b"1");
 
-        // One way: the answer comes, the question does not.
+        // One-way link: the response arrives, but the request does not.
         line.send_replace(Line::CalledOnly);
         caller.write_all(b"2").await.unwrap();
         other.write_all(b"3").await.unwrap();

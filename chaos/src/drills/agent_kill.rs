@@ -1,6 +1,5 @@
-//! Drill `agent-kill-mid-operation`: an agent is killed while orders are on their way to it, round
-//! after round. Each operation is done with all its effect, or has failed with none, and no
-//! volume loses its data. Next: `agent_reboot.rs`.
+//! Drill `agent-kill-mid-operation`: repeatedly kills an agent with orders in flight. Each
+//! operation must take full effect or fail without any, and no volume may lose data.
 
 use std::time::{Duration, Instant};
 
@@ -13,19 +12,19 @@ use crate::client::wait;
 use crate::cluster::Member;
 use crate::cluster::process::Signal;
 
-/// Slots on each agent: rows of calls in flight at once.
+/// Slots per agent, which is the number of concurrent call sequences.
 const SLOTS: usize = 6;
 
-/// Most steps in one row.
+/// Maximum steps per slot and round.
 const STEPS_MAX: usize = 4;
 
 /// Longest time between the first call and the agent's death, in microseconds.
 const KILL_AFTER_MAX_US: u64 = 30_000;
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report.
+/// Runs the drill, cleans up, and returns a report with any violations.
 ///
 /// # Errors
-/// When there is no running cluster in the directory.
+/// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
     ground.add_slots_everywhere(SLOTS);

@@ -1,9 +1,9 @@
-//! Drill `agent-partition`: an agent stands still, or its line to the masters is cut, cut one way
-//! or slow, for less and for more than the masters wait, round after round. Calls on it are
-//! answered as documented meanwhile; afterwards it is there again with the same id and the same
-//! data, and nothing was done twice. Next: `stale_checkpoint.rs`.
+//! Drill `agent-partition`: pauses an agent, or cuts, half-cuts or delays its link to the masters,
+//! for less and for more than the ping timeout. Meanwhile calls on it must get the documented
+//! responses. Afterwards it must return with the same id and data, and nothing may have been
+//! executed twice.
 //!
-//! The line is cut between a network namespace for each agent and the one of the masters.
+//! Each agent runs in its own network namespace.
 
 use std::time::{Duration, Instant};
 
@@ -24,31 +24,31 @@ use crate::cluster::proxy::{Door, Line, Links};
 /// Slots on each agent.
 const SLOTS: usize = 4;
 
-/// Most steps in one row.
+/// Maximum steps per slot and round.
 const STEPS_MAX: usize = 3;
 
 /// Longest time between the first call and the cut, in milliseconds.
 const CUT_AFTER_MAX_MS: u64 = 30;
 
-/// Delay of a slow line.
+/// Delay of a slow link.
 const SLOW: Duration = Duration::from_millis(30);
 
-/// Longest time that masters may wait for an agent in a drill.
+/// Longest agent timeout that the drill accepts.
 const PATIENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Answer to calls on an agent that is unreachable.
 const NO_AGENT: (u16, &str) = (400, "No agent found with specified ID");
 
-/// What is done to an agent.
+/// The fault applied to an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Harm {
-    /// Its process stands still.
+    /// Its process is paused.
     Stopped,
-    /// Its line does this.
+    /// Its link is set to this state.
     On(Line),
 }
 
-/// In this order: five of them, so that each is short and long in turn.
+/// The faults in order. Their number is odd, so each alternates between short and long.
 const HARMS: [Harm; 5] = [
     Harm::Stopped,
     Harm::On(Line::Cut),
@@ -57,17 +57,17 @@ const HARMS: [Harm; 5] = [
     Harm::On(Line::Slow(SLOW)),
 ];
 
-/// The agents' networks; none where this machine gives none.
+/// The agents' network namespaces; empty if namespaces are unavailable.
 struct Lines {
     of: Vec<(Namespace, Links)>,
-    /// How long masters wait for an agent.
+    /// The time after which masters mark an agent unreachable.
     patience: Duration,
 }
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report.
+/// Runs the drill, cleans up, and returns a report with any violations.
 ///
 /// # Errors
-/// When there is no running cluster in the directory, or its masters wait too long for agents.
+/// Fails if no cluster is running in the directory, or its agent timeout is too long.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
     let patience = patience(ground.cluster.argv(Member::Master(0)))?;
@@ -81,7 +81,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     ground.add_slots_everywhere(SLOTS);
     let mut lines = Lines { of: Vec::new(), patience };
     if let Err(reason) = lines.lay(&mut ground).await {
-        ground.skipped.push(format!("lines that are cut or slow: {reason:#}"));
+        ground.skipped.push(format!("cut and slow links: {reason:#}"));
         lines.take_up(&mut ground).await?;
     }
     Ok(ground
@@ -109,7 +109,7 @@ async fn part(ground: &mut Ground, lines: &mut Lines, round: usize) -> anyhow::R
             violations.extend(unreachable(ground, agent, lines.patience).await?);
             what += ", unreachable";
         }
-        // The agent is heard now and then, so that nothing certain can be asked.
+        // Some of the agent's messages still arrive, so its state is not predictable.
         (Harm::On(Line::CallerOnly), true) => wait::some(lines.patience * 3 / 2).await,
         (_, _) => {
             wait::some(lines.patience.mul_f64(ground.rng.random_range(0.0..0.4))).await;
@@ -130,7 +130,7 @@ async fn part(ground: &mut Ground, lines: &mut Lines, round: usize) -> anyhow::R
     })
 }
 
-/// Time without a sign after which masters give an agent up, by the flags of one of them.
+/// Computes the agent timeout from a master's flags.
 fn patience(argv: &[String]) -> anyhow::Result<Duration> {
     let flag = |name: &str| {
         let prefix = format!("--{name}=");
@@ -149,8 +149,8 @@ fn patience(argv: &[String]) -> anyhow::Result<Duration> {
     Ok(Duration::from_secs_f64(number * unit) * misses)
 }
 
-/// Asks for the end of one volume of an agent that is away for a moment: it is accepted, and done
-/// when the agent is back.
+/// Destroys a volume on a briefly absent agent; the call is accepted and completes when the agent
+/// returns.
 async fn destroy_one(ground: &mut Ground, agent: usize) -> anyhow::Result<()> {
     let mut slots = ground.slots.iter_mut().filter(|slot| slot.agent == agent);
     if let Some(slot) = slots.find(|slot| matches!(slot.ahead(), Holding::Volume { .. })) {
@@ -160,7 +160,7 @@ async fn destroy_one(ground: &mut Ground, agent: usize) -> anyhow::Result<()> {
     ground.take(burst).await
 }
 
-/// Waits until the masters have given the agent up, and only it; then looks what they say.
+/// Waits until the agent is marked unreachable, then checks its state and that calls on it fail.
 async fn unreachable(
     ground: &mut Ground,
     agent: usize,
@@ -173,16 +173,18 @@ async fn unreachable(
             let address = ground.leader_address().await.map_err(|error| format!("{error:#}"))?;
             let slaves = client.get(&address, "/slaves").await?;
             if observe::slave(&slaves, &http).is_some() {
-                return Err("it is among the others".to_owned());
+                return Err("it is still listed as reachable".to_owned());
             }
-            observe::unreachable(&slaves, &http).cloned().ok_or_else(|| "it is nowhere".to_owned())
+            observe::unreachable(&slaves, &http)
+                .cloned()
+                .ok_or_else(|| "it is not listed".to_owned())
         })
         .await?;
     let mut violations = Vec::new();
     if entry["id"] != ground.workload.agents[agent].as_str() {
-        violations.push(format!("it is called {} now", entry["id"]));
+        violations.push(format!("its id changed to {}", entry["id"]));
     }
-    // What was settled before is on record still; what is on its way is judged later.
+    // Settled slots must still be listed; those with pending steps are checked later.
     let groups = observe::groups(&entry["reserved_resources_full"], &ground.run)?;
     let quiet: Vec<Slot> = ground
         .slots
@@ -211,7 +213,7 @@ async fn unreachable(
 }
 
 impl Lines {
-    /// Starts every agent anew in a network of its own.
+    /// Restarts every agent in its own network namespace.
     async fn lay(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
         let masters = ground.cluster.masters();
         for agent in 0..ground.workload.agents.len() {
@@ -229,7 +231,7 @@ impl Lines {
         ground.settle(Failures::Forbidden).await.map(drop)
     }
 
-    /// Starts every agent anew where it was.
+    /// Restarts every agent in the host's network.
     async fn take_up(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
         for (agent, (_, links)) in self.of.drain(..).enumerate() {
             let member = Member::Agent(agent);

@@ -1,6 +1,6 @@
-//! Drill `agent-reboot`: an agent dies with its tasks and with orders on their way, and starts in
-//! another boot, round after round. It keeps its id, its tasks have ended, its reservations and
-//! volumes are there with their data. Next: `agent_partition.rs`.
+//! Drill `agent-reboot`: kills an agent and its tasks with orders in flight, and restarts it with a
+//! new boot id. It must keep its id, reservations, volumes and data, and its tasks must be reported
+//! as terminated.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use crate::cluster::{Member, disk, process};
 /// Slots on each agent.
 const SLOTS: usize = 4;
 
-/// Most steps in one row.
+/// Maximum steps per slot and round.
 const STEPS_MAX: usize = 4;
 
 /// Tasks that a round starts.
@@ -39,10 +39,10 @@ struct Tasks {
     made: usize,
 }
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report.
+/// Runs the drill, cleans up, and returns a report with any violations.
 ///
 /// # Errors
-/// When there is no running cluster in the directory.
+/// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
     ground.add_slots_everywhere(SLOTS);
@@ -70,8 +70,8 @@ async fn reboot(ground: &mut Ground, tasks: &mut Tasks, round: usize) -> anyhow:
     let killed_at = Instant::now();
     let work_dir = std::fs::canonicalize(ground.work_dir(agent))?;
     ground.cluster.signal(member, Signal::KILL)?;
-    // A supervisor that sees its agent end may start something: until nothing is left.
-    wait::until("the end of everything on the agent", DEADLINE, async || {
+    // A supervisor may spawn processes when its agent dies, so repeat until none is left.
+    wait::until("all processes of the agent exit", DEADLINE, async || {
         let alive = process::working_in(&work_dir);
         for pid in &alive {
             process::signal(*pid, Signal::KILL).map_err(|error| error.to_string())?;
@@ -117,7 +117,7 @@ async fn end(ground: &mut Ground, tasks: &mut Tasks) -> anyhow::Result<()> {
 }
 
 impl Tasks {
-    /// Starts the tasks of a round; gives the agent that runs the last of them.
+    /// Launches a round's tasks and returns the index of the agent that runs the last one.
     async fn launch(&mut self, ground: &Ground) -> anyhow::Result<usize> {
         for _ in 0..TASKS {
             self.made += 1;
@@ -148,8 +148,8 @@ impl Tasks {
         disk::folder(&ground.work_dir(agent)).join(task_id).join(STARTS)
     }
 
-    /// What each task wrote into its volume when it started. One that runs has been started, and
-    /// need not have come to its first command.
+    /// Waits for the line that each task writes into its volume; a task may be running before it
+    /// has executed its first command.
     async fn starts(
         &self,
         ground: &Ground,
@@ -159,7 +159,7 @@ impl Tasks {
         let mut starts = BTreeMap::new();
         for id in task_ids {
             let path = Self::file(ground, agent, id);
-            let text = wait::until("the first word of a task", DEADLINE, async || {
+            let text = wait::until("the task's start marker", DEADLINE, async || {
                 let text = std::fs::read_to_string(&path);
                 let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
                 if text.ends_with('\n') { Ok(text) } else { Err(format!("{text:?}")) }
@@ -169,7 +169,7 @@ impl Tasks {
         Ok(starts)
     }
 
-    /// Waits until the framework was told the end of the tasks.
+    /// Waits until the framework has received terminal statuses for the tasks.
     async fn ended(&mut self, task_ids: &[String]) -> anyhow::Result<()> {
         self.framework
             .until("the end of tasks", DEADLINE, |framework| {
@@ -181,7 +181,7 @@ impl Tasks {
             .await
     }
 
-    /// No task runs on or was started again, and each volume is there with what was written.
+    /// Checks that no task is still running or was restarted, and that each volume kept its data.
     async fn check(
         &self,
         ground: &Ground,
@@ -202,7 +202,7 @@ impl Tasks {
                 .filter_map(|task| task["state"].as_str())
                 .collect();
             if !matches!(states.as_slice(), ["TASK_LOST" | "TASK_FAILED" | "TASK_GONE"]) {
-                violations.push(format!("/tasks says of {id}: {states:?}"));
+                violations.push(format!("/tasks lists {id} as {states:?}"));
             }
             let volumes = groups[agent].get(id).map_or(0, |group| group.volumes.len());
             if volumes != 1 {

@@ -1,4 +1,4 @@
-//! Removes what a framework of a drill left behind. Next: `ground.rs`.
+//! Removes the volumes and reservations that a drill left behind.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use crate::client::{Client, observe, wait};
 use crate::cluster::Cluster;
 
-/// How long all of it may take.
+/// Timeout of each cleanup phase.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Destroys the volumes whose labels begin with `run`, and gives the reservations back.
+/// Destroys the volumes and releases the reservations whose labels start with `run`.
 pub(super) async fn sweep(client: &Client, cluster: &Cluster, run: &str) -> anyhow::Result<()> {
     remove(client, cluster, run, "DESTROY_VOLUMES").await?;
     remove(client, cluster, run, "UNRESERVE_RESOURCES").await
@@ -43,7 +43,7 @@ async fn remove(client: &Client, cluster: &Cluster, run: &str, kind: &str) -> an
             let outcome = client.call(address, &call).await;
             tracing::debug!(kind, ?outcome, "clean-up");
         }
-        if left == 0 { Ok(()) } else { Err(format!("{left} are there")) }
+        if left == 0 { Ok(()) } else { Err(format!("{left} remain")) }
     })
     .await
 }

@@ -1,10 +1,10 @@
-//! Drill `disk-full`: the disk of an agent, of a follower and of the leader runs full with
-//! operations on their way, round after round. Nothing is acknowledged that was not stored, and the
-//! agent stays up; with space again, every operation ends and nothing is lost.
+//! Drill `disk-full`: fills the disk of an agent, a follower or the leader with operations in
+//! flight. Nothing may be acknowledged that was not stored, and the agent must stay up. Once space
+//! is freed, every operation must complete and nothing may be lost.
 //!
-//! All run on small disks of their own for the time of the drill: the masters on copies of their
-//! directories, which are put back in the end, and one agent more, which goes again. A drill that
-//! is broken off leaves the masters as they were before it.
+//! The masters run on small tmpfs copies of their directories, which are copied back at the end,
+//! and a temporary agent runs on another. An aborted drill leaves the masters' directories as they
+//! were before it.
 
 use std::fs;
 use std::net::TcpListener;
@@ -25,31 +25,31 @@ use crate::cluster::{AgentEntry, Member, disk};
 /// Slots on the agent.
 const SLOTS: usize = 6;
 
-/// Most steps in one row.
+/// Maximum steps per slot and round.
 const STEPS_MAX: usize = 4;
 
-/// Bursts that a full disk gets before it counts as one that bears them.
+/// Bursts after which a process counts as having survived its full disk.
 const BURSTS_MAX: usize = 4;
 
-/// Space of the agent, and of each master beside what it has, in kilobytes.
+/// Disk size of the agent, and the headroom of each master, in kilobytes.
 const DISK_KILOBYTES: u64 = 8 << 10;
 
-/// Directory of what fills a disk.
+/// The directory of filler files.
 const BALLAST: &str = "ballast";
 
 /// The small disks.
 #[derive(Default)]
 struct Disks {
-    /// By process: its namespace, and its work directory as called inside.
+    /// Each process with its namespace and its work directory inside it.
     of: Vec<(Member, Namespace, PathBuf)>,
-    /// Place of the agent in the cluster's list.
+    /// Index of the temporary agent.
     agent: usize,
 }
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report.
+/// Runs the drill, cleans up, and returns a report with any violations.
 ///
 /// # Errors
-/// When there is no running cluster in the directory.
+/// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
     if let Err(reason) = Namespace::with_small_disk(ground.cluster.dir(), DISK_KILOBYTES) {
@@ -76,7 +76,7 @@ async fn run_full(ground: &mut Ground, disks: &mut Disks, round: usize) -> anyho
     let (member, role, space) = match round % 4 {
         1 => (Member::Agent(disks.agent), "agent", Space::Bytes),
         2 if masters > 1 => (Member::Master((leader + 1) % masters), "follower", Space::Bytes),
-        3 => (Member::Agent(disks.agent), "agent without entries", Space::Entries),
+        3 => (Member::Agent(disks.agent), "agent without inodes", Space::Entries),
         _ => (Member::Master(leader), "leader", Space::Bytes),
     };
     let ballast = disks.path(member)?.join(BALLAST);
@@ -90,7 +90,7 @@ async fn run_full(ground: &mut Ground, disks: &mut Disks, round: usize) -> anyho
         ground.take(burst).await?;
         wait_for_end(ground, disks.agent, member).await?;
         if ground.cluster.is_alive(member) {
-            // It bears it; what came of these is found out before more is asked.
+            // The process survived; resolve these steps before sending more.
             let borne = ground.settle_unmarked(Failures::Allowed).await?;
             round.add(borne);
         }
@@ -108,12 +108,12 @@ async fn run_full(ground: &mut Ground, disks: &mut Disks, round: usize) -> anyho
     round.volumes = settled.volumes;
     round.add(settled);
     round.healed_ms = freed_at.elapsed().as_millis();
-    let end = if has_ended { "ended" } else { "bore it" };
+    let end = if has_ended { "ended" } else { "survived" };
     round.what = format!("{role}, {end} in burst {bursts}");
     Ok(round)
 }
 
-/// Until the process has ended, or the agent has nothing left to do.
+/// Waits until the process has exited or the agent has no pending orders.
 async fn wait_for_end(ground: &Ground, agent: usize, member: Member) -> anyhow::Result<()> {
     wait::until("an end, or nothing pending", DEADLINE, async || {
         if !ground.cluster.is_alive(member) {
@@ -142,7 +142,7 @@ impl Disks {
             ground.wrappers.insert(member, namespace.wrapper());
             self.of.push((member, namespace, dir));
             ground.start(member)?;
-            // One after the other: the cluster never loses its majority.
+            // Restart one master at a time, to keep a quorum.
             ground.all_masters_agree().await?;
         }
         self.agent = add_agent(ground)?;
@@ -162,24 +162,24 @@ impl Disks {
         Ok(())
     }
 
-    /// The work directory of a process, as called outside.
+    /// Returns a process's work directory as reachable from outside its namespace.
     fn path(&self, member: Member) -> anyhow::Result<PathBuf> {
         let found = self.of.iter().find(|(of, _, _)| *of == member);
         let (_, namespace, dir) = found.context("a process without a small disk")?;
         Ok(namespace.path(dir))
     }
 
-    /// Lets the masters forget the agent.
+    /// Marks the temporary agent as gone.
     async fn give_up_agent(&self, ground: &Ground) -> anyhow::Result<()> {
         let gone = json!({"type": "MARK_AGENT_GONE", "mark_agent_gone":
             {"agent_id": {"value": ground.workload.agents[self.agent]}}});
         let mut target = ground.leader_address().await?;
         let answer = ground.workload.attempt(&mut target, &gone).await?;
-        tracing::debug!(?answer, "the agent of the drill goes");
+        tracing::debug!(?answer, "marked the drill's agent as gone");
         Ok(())
     }
 
-    /// Puts the masters' directories back, and takes the agent away.
+    /// Copies the masters' directories back and removes the temporary agent.
     async fn unmake(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
         for (member, namespace, dir) in self.of.drain(..) {
             ground.cluster.signal(member, Signal::KILL)?;
@@ -187,7 +187,7 @@ impl Disks {
             ground.wrappers.remove(&member);
             match member {
                 Member::Master(_) => {
-                    // In this order: without its directory, the small disk is gone.
+                    // Copy first: removing the mount point also removes the tmpfs.
                     let back = dir.with_extension("back");
                     disk::copy(&namespace.path(&dir), &back)?;
                     disk::remove(&dir)?;
@@ -206,7 +206,7 @@ impl Disks {
     }
 }
 
-/// An agent like the first one, beside the others.
+/// Adds a temporary agent with the flags of the first one.
 fn add_agent(ground: &mut Ground) -> anyhow::Result<usize> {
     let dir = ground.cluster.dir().to_owned();
     let own = |name: &str| {

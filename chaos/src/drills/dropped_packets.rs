@@ -1,7 +1,6 @@
-//! Drill `dropped-packets`: a packet filter drops what is sent to one port of the leader, on open
-//! connections and new ones, and tells nobody. With its peers' port deaf another master must serve;
-//! with its public port deaf no agent may be given up for what is the leader's fault. Afterwards
-//! everything is in order by itself. Next: `lost_answers.rs`.
+//! Drill `dropped-packets`: silently drops all packets to one port of the leader. If it is the peer
+//! port, another master must take over. If it is the public port, no agent may be marked
+//! unreachable for the leader's fault. Afterwards the cluster must recover by itself.
 
 use std::time::{Duration, Instant};
 
@@ -19,25 +18,25 @@ use crate::cluster::network::Web;
 /// Slots on each agent.
 const SLOTS: usize = 3;
 
-/// Most steps in one row.
+/// Maximum steps per slot and round.
 const STEPS_MAX: usize = 3;
 
-/// How long a port drops everything, in milliseconds.
+/// Duration of the packet loss, in milliseconds.
 const DEAF_MS: std::ops::Range<u64> = 3_000..9_000;
 
-/// For masters without a limit of their own: by default, as in Mesos, all agents may go at once.
+/// A removal limit for masters without one: the default, as in Mesos, lets all agents go at once.
 const GUARD: &str = "HOLDFAST_RECOVERY_AGENT_REMOVAL_LIMIT=50%";
 
-/// The public port and that of the peers, which a master names first.
+/// The public and peer ports, which are a master's first two listeners.
 const PORTS: usize = 2;
 
-/// Time between two looks at the lists of agents.
+/// Polling interval of the agent lists.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report.
+/// Runs the drill, cleans up, and returns a report with any violations.
 ///
 /// # Errors
-/// When there is no running cluster in the directory.
+/// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
     ground.add_slots_everywhere(SLOTS);
@@ -74,8 +73,8 @@ async fn drop_packets(
     }
     let time = Duration::from_millis(ground.rng.random_range(DEAF_MS));
     let (what, violations) = match port {
-        0 => ("public port deaf", nobody_given_up(ground, leader, deaf_at + time).await),
-        _ => ("peers' port deaf", serves(ground, round).await?),
+        0 => ("public port blocked", nobody_given_up(ground, leader, deaf_at + time).await),
+        _ => ("peer port blocked", serves(ground, round).await?),
     };
     wait::some((deaf_at + time).saturating_duration_since(Instant::now())).await;
     if let Some(web) = web {
@@ -89,7 +88,7 @@ async fn drop_packets(
     Ok(Round { round, on: name, what: what.to_owned(), healed_ms, ..settled })
 }
 
-/// Somebody must take calls while the leader does not hear its peers.
+/// Checks that some master accepts writes while the leader's peer port is blocked.
 async fn serves(ground: &Ground, round: usize) -> anyhow::Result<Vec<String>> {
     let label = format!("deaf{round}-{}", ground.run);
     let mut target = ground.workload.masters[0].clone();
@@ -97,10 +96,10 @@ async fn serves(ground: &Ground, round: usize) -> anyhow::Result<Vec<String>> {
     for change in [Change::Make, Change::Remove] {
         let call = ground.workload.call(&(0, Object::Mark { label: label.clone() }), change);
         let key = format!("{label}{change:?}");
-        let outcome = wait::until("a call that is taken", DEADLINE, async || {
+        let outcome = wait::until("an accepted call", DEADLINE, async || {
             let reply = ground.workload.client.ask(&target, "/api/v1", Some(&key), &call).await;
             let (leader, missing) = match reply.outcome {
-                Outcome::NotExecuted { leader } => (leader, "nobody takes it".to_owned()),
+                Outcome::NotExecuted { leader } => (leader, "no master accepts it".to_owned()),
                 Outcome::Unknown { reason } => (None, reason),
                 known => return Ok(known),
             };
@@ -115,8 +114,7 @@ async fn serves(ground: &Ground, round: usize) -> anyhow::Result<Vec<String>> {
     Ok(violations)
 }
 
-/// Until the time is over, the other masters list every agent among those that are there or may
-/// come back.
+/// Checks until the deadline that the other masters list no agent as unreachable.
 async fn nobody_given_up(ground: &Ground, leader: Member, until: Instant) -> Vec<String> {
     let others: Vec<String> = ground
         .cluster
@@ -130,7 +128,8 @@ async fn nobody_given_up(ground: &Ground, leader: Member, until: Instant) -> Vec
             let path = "/slaves?consistency=stale";
             let Ok(slaves) = ground.workload.client.get(address, path).await else { continue };
             let lost = slaves["unreachable_slaves"].as_array().into_iter().flatten();
-            given_up.extend(lost.map(|lost| format!("{address} has given up {}", lost["id"])));
+            given_up
+                .extend(lost.map(|lost| format!("{address} lists {} as unreachable", lost["id"])));
         }
         wait::some(LOOK_PAUSE).await;
     }

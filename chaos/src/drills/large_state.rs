@@ -1,6 +1,6 @@
-//! Drill `large-state`: the state grows by hundreds of megabytes while one follower crawls, all
-//! masters are killed under it, and it is given back. Nobody may be elected for its size (field
-//! report L11), all of it must be there after the kill, and the files must shrink again (L18).
+//! Drill `large-state`: grows the state by hundreds of megabytes while one follower is throttled,
+//! kills all masters, and then releases the state. The size must not cause an election (field
+//! report L11), nothing may be lost in the kill, and the files must shrink again (L18).
 
 use std::convert::Infallible;
 use std::fs;
@@ -19,31 +19,31 @@ use crate::cluster::Member;
 use crate::cluster::process::Signal;
 use crate::report::record::invariant::Invariant;
 
-/// Bytes of a large label. It stands in the state twice: with its reservation and its operation.
+/// Size of a large label. The state holds it twice: in the reservation and in its operation.
 const LABEL_BYTES: usize = 4_000;
 /// Reservations of one transaction.
 const AT_ONCE: usize = 100;
-/// Transactions for each minute of the drill, 50 MB, and in all.
+/// Transactions per minute of the drill (50 MB), and their overall limit.
 const STEPS_A_MINUTE: u64 = 62;
 const STEPS_MAX: u64 = 10 * STEPS_A_MINUTE;
-/// The follower that crawls stands still, and runs, for so long in turn.
+/// The throttled follower's duty cycle of pausing and running.
 const CRAWL: [(Signal, Duration); 2] =
     [(Signal::STOP, Duration::from_millis(480)), (Signal::CONT, Duration::from_millis(20))];
-/// What log and snapshot may take in a busy cluster that holds nothing. Masters compact no file of
-/// half as much.
+/// Size limit of log and snapshot in a busy but empty cluster. Masters do not compact files below
+/// half of this.
 const FILE_BYTES_MAX: u64 = 512 << 20;
-/// Small operations after which they must have come down to that.
+/// Number of small operations within which the files must shrink to that limit.
 const CHURN_MAX: usize = 4_000_000;
-/// Those between two starts of the masters.
+/// Small operations between two restarts of the masters.
 const CHURN: usize = 250_000;
 
-/// Runs the drill once, with a state that grows with `time`. Violations are in the report.
+/// Runs one round with a state size proportional to `time`, and returns its report.
 ///
 /// # Errors
-/// When there is no running cluster of three masters or more in the directory.
+/// Fails unless a cluster of at least three masters is running in the directory.
 pub async fn run(options: Options, time: Duration) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
-    ensure!(ground.workload.masters.len() >= 3, "no follower can be spared");
+    ensure!(ground.workload.masters.len() >= 3, "the drill needs at least three masters");
     ground.is_crowded = true;
     let steps = usize::try_from((time.as_secs() * STEPS_A_MINUTE / 60).clamp(1, STEPS_MAX))?;
     Ok(ground.drill(1, 0..steps, tide, async |_, _| Ok(())).await)
@@ -91,7 +91,7 @@ async fn tide(
     Ok(Round { round, on, what, accepted, healed_ms, violations, ..Round::default() })
 }
 
-/// Leaves a process a twenty-fifth of its time, until this is dropped.
+/// Limits a process to 4 % of wall-clock time until this future is dropped.
 async fn crawl(ground: &Ground, member: Member) -> anyhow::Result<Infallible> {
     loop {
         for (signal, time) in CRAWL {
@@ -101,7 +101,7 @@ async fn crawl(ground: &Ground, member: Member) -> anyhow::Result<Infallible> {
     }
 }
 
-/// A transaction for each step, on one agent after the other. Gives the number of operations.
+/// Sends one transaction per step, round-robin over the agents; returns the operation count.
 async fn send(
     ground: &Ground,
     kind: &str,
@@ -122,7 +122,7 @@ async fn send(
             match workload.client.send(&target, "/api/v1/transaction", &body).await {
                 Outcome::NotExecuted { leader } => {
                     target = leader.unwrap_or_else(|| workload.after(&target));
-                    Err("nobody takes it".to_owned())
+                    Err("no master accepts it".to_owned())
                 }
                 other => Ok(other),
             }
@@ -135,7 +135,7 @@ async fn send(
     Ok(steps.len() * AT_ONCE)
 }
 
-/// Kills all masters and starts them; gives the time until all are ready.
+/// Kills and restarts all masters; returns the time until all are ready.
 async fn kill_all(ground: &mut Ground) -> anyhow::Result<Duration> {
     let masters: Vec<Member> = (0..ground.workload.masters.len()).map(Member::Master).collect();
     ground.cluster.end(&masters, &[Signal::KILL]).await?;
@@ -151,7 +151,7 @@ async fn agree(ground: &Ground) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The place of the leader and its term, without a look at the state.
+/// Returns the leader's index and term without reading the state.
 async fn office(ground: &Ground) -> anyhow::Result<(usize, u64)> {
     wait::until("a leader", DEADLINE, async || {
         for (place, master) in ground.workload.masters.iter().enumerate() {
@@ -160,12 +160,12 @@ async fn office(ground: &Ground) -> anyhow::Result<(usize, u64)> {
                 return Ok((place, term));
             }
         }
-        Err("none says so".to_owned())
+        Err("no master reports being the leader".to_owned())
     })
     .await
 }
 
-/// The memory that is reserved for drills, once every agent is connected.
+/// Returns the memory reserved for drills, once every agent is connected.
 async fn reserved_milli(ground: &Ground) -> anyhow::Result<i64> {
     wait::until("all agents", DEADLINE, async || {
         let (leader, _) = office(ground).await.map_err(|error| error.to_string())?;
@@ -181,7 +181,7 @@ async fn reserved_milli(ground: &Ground) -> anyhow::Result<i64> {
     .await?
 }
 
-/// Log and snapshot of the master on which they take most.
+/// Returns the largest combined size of log and snapshot on any master.
 fn file_bytes(ground: &Ground) -> anyhow::Result<u64> {
     ground.cluster.layout().masters.iter().try_fold(0, |most, master| {
         let length = |name| {

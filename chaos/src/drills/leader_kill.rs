@@ -1,5 +1,5 @@
-//! Drill `leader-kill`: the leader is killed with calls in flight, round after round. Every call
-//! that was ever acknowledged must stand on every master, on the agents and on their disks.
+//! Drill `leader-kill`: repeatedly kills the leader with calls in flight. Every acknowledged call
+//! must be present on every master, on the agents and on their disks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,22 +29,22 @@ const CALLERS: u64 = 8;
 /// Size of the volume that holds a round's marker, in thousandths of a MB.
 const VOLUME_MILLI: i64 = 8_000;
 
-/// How long any state may take to come about.
+/// Timeout of each wait.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Resources per call when everything is removed at the end.
 const CLEANUP_CHUNK: usize = 100;
 
-/// What to drill.
+/// The drill's options.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Directory of a running `holdfast dev` cluster.
     pub dir: PathBuf,
-    /// How many leaders to kill.
+    /// Number of leaders to kill.
     pub rounds: usize,
-    /// Seed of the drill's choices; drawn when not given.
+    /// Random seed; chosen randomly if `None`.
     pub seed: Option<u64>,
-    /// Where answers and checks are noted.
+    /// Receives responses and check results.
     pub record: Record,
 }
 
@@ -67,10 +67,10 @@ pub(super) struct Drill {
     run: String,
 }
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report.
+/// Runs the drill, cleans up, and returns a report with any violations.
 ///
 /// # Errors
-/// When there is no running cluster in the directory.
+/// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let seed = options.seed.unwrap_or_else(|| rand::rng().random());
     let mut report = Report { seed, ..Report::default() };
@@ -106,7 +106,7 @@ impl Drill {
     pub(super) async fn prepare(options: &Options, seed: u64) -> anyhow::Result<Self> {
         let cluster = Cluster::open(&options.dir)?;
         if let Some(dead) = cluster.members().find(|member| !cluster.is_alive(*member)) {
-            bail!("{} does not run; start it with: holdfast dev", cluster.name(dead));
+            bail!("{} is not running; start it with: holdfast dev", cluster.name(dead));
         }
         if cluster.layout().agents.is_empty() {
             bail!("the cluster has no agent");
@@ -121,7 +121,7 @@ impl Drill {
             let id = entry.and_then(|entry| entry["id"].as_str());
             agents.push(id.with_context(|| format!("{} is not registered", agent.name))?.into());
         }
-        // The clock keeps the names of two runs with one seed apart.
+        // The timestamp distinguishes two runs with the same seed.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let run = format!("{seed:x}-{:x}-", now.as_millis());
         let workload = Workload { client, masters: cluster.masters(), agents };
@@ -204,8 +204,7 @@ impl Drill {
         Ok((agent, label))
     }
 
-    /// Keeps calls in flight until the progress says that the leader was killed, and each caller
-    /// was served after that.
+    /// Spawns callers that run until each has had a call accepted after the kill.
     pub(super) fn callers(
         &mut self,
         round: usize,
@@ -254,7 +253,7 @@ impl Drill {
         Ok((killed_at, calls))
     }
 
-    /// Adds the calls to the history; gives the gap in milliseconds.
+    /// Adds the calls to the history and returns the failover gap in milliseconds.
     fn take(&mut self, calls: &[Ended], leader: usize, killed: Instant) -> anyhow::Result<u128> {
         for call in calls {
             self.history.record(&call.subject, call.change, &call.answer.outcome);
@@ -268,7 +267,7 @@ impl Drill {
         Ok(first.duration_since(killed).as_millis())
     }
 
-    /// Every running master against the history, once they have applied the same.
+    /// Checks every running master against the history, once their digests agree.
     pub(super) async fn check_masters(&mut self) -> anyhow::Result<Vec<String>> {
         let mut alive = Vec::new();
         for (place, master) in self.cluster.layout().masters.iter().enumerate() {
@@ -285,7 +284,7 @@ impl Drill {
             let held = self.on_master(&address).await?;
             let by_agent: Vec<(usize, &Groups)> = held.iter().enumerate().collect();
             violations.extend(invariants::check(&self.history, &name, &by_agent));
-            // From here on all places must agree on what became of unknown calls.
+            // From now on, all masters and agents must agree on the calls with unknown outcome.
             self.history.settle(invariants::settle(&self.history, &held));
         }
         self.record.checked(Invariant::RecordsStand, checked, &violations);
@@ -296,7 +295,7 @@ impl Drill {
         observe::master(&self.workload.client, &self.cluster, address, &self.run).await
     }
 
-    /// Both agents against the history, once they have done what the leader has committed.
+    /// Checks every agent against the history, once it has caught up with the leader.
     pub(super) async fn check_agents(&self, leader: usize) -> anyhow::Result<Vec<String>> {
         let wanted = self.on_master(&self.workload.masters[leader]).await?;
         let mut violations = Vec::new();
@@ -334,7 +333,7 @@ impl Drill {
         violations
     }
 
-    /// Destroys and unreserves all of this run, and sees it gone everywhere.
+    /// Removes everything that this run created, and checks that it is gone everywhere.
     pub(super) async fn clean_up(&mut self) -> anyhow::Result<()> {
         for member in self.cluster.members() {
             if !self.cluster.is_alive(member) {
@@ -344,7 +343,7 @@ impl Drill {
         let leader = observe::leader(&self.workload.client, &self.cluster, DEADLINE).await?;
         let mut target = self.workload.masters[leader].clone();
         for is_volume in [true, false] {
-            // The groups are read anew: a destroyed volume is plain reserved disk afterwards.
+            // Read the groups again, because a destroyed volume becomes plain reserved disk.
             let held = self.on_master(&target).await?;
             for (agent, groups) in held.iter().enumerate() {
                 let all = groups.values().flat_map(|group| &group.resources);
@@ -371,7 +370,7 @@ impl Drill {
         wait::until("volume directories are gone", DEADLINE, async || {
             let folders = self.markers.iter().filter_map(|marker| marker.path.parent());
             match folders.into_iter().find(|folder| folder.exists()) {
-                Some(folder) => Err(format!("{} stands", folder.display())),
+                Some(folder) => Err(format!("{} still exists", folder.display())),
                 None => Ok(()),
             }
         })
@@ -379,7 +378,7 @@ impl Drill {
     }
 }
 
-/// Labels on which an agent and the leader differ, a few of them.
+/// Lists up to three labels on which an agent and the leader differ.
 fn difference(held: &Groups, wanted: &Groups) -> String {
     let labels = held.keys().chain(wanted.keys());
     let differing: Vec<&String> =

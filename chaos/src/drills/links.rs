@@ -1,5 +1,4 @@
-//! Lines between all processes of a drilled cluster, as far as this machine gives them. Next:
-//! `storm.rs`.
+//! Moves a cluster into a virtual network and back.
 
 use super::fixture::Ground;
 use crate::check::slots::verdict::Failures;
@@ -7,12 +6,12 @@ use crate::cluster::Member;
 use crate::cluster::network::Web;
 use crate::cluster::process::Signal;
 
-/// Starts every process anew on a host of its own; where it was, when there are no such hosts.
+/// Restarts every process in its own network namespace, or in place if namespaces are unavailable.
 pub(super) async fn lay(ground: &mut Ground) -> anyhow::Result<Option<Web>> {
     lay_with(ground, &[]).await
 }
 
-/// The same, with these `NAME=VALUE` in the environment of the masters on their hosts.
+/// Like `set_up`, with these `NAME=VALUE` settings in the masters' environment.
 pub(super) async fn lay_with(
     ground: &mut Ground,
     settings: &[&str],
@@ -31,7 +30,7 @@ pub(super) async fn lay_with(
             Some(web)
         }
         Err(reason) => {
-            ground.skipped.push(format!("faults of the network: {reason:#}"));
+            ground.skipped.push(format!("network faults: {reason:#}"));
             None
         }
     };
@@ -40,7 +39,7 @@ pub(super) async fn lay_with(
     Ok(web)
 }
 
-/// Starts every process anew where it was.
+/// Restarts every process in the host's network.
 pub(super) async fn take_up(ground: &mut Ground, web: Option<Web>) -> anyhow::Result<()> {
     kill_all(ground).await?;
     ground.wrappers.clear();

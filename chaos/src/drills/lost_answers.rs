@@ -1,6 +1,6 @@
-//! Drill `lost-answers`: an agent starts while nothing that masters say reaches it, so that it
-//! registers again and again and every answer is lost. Once it hears them it must be there, once,
-//! under its own id and with everything that it had.
+//! Drill `lost-answers`: starts an agent while all data from the masters to it is blocked, so that
+//! it keeps retrying its registration. Once the link heals, it must be registered exactly once,
+//! with its id and all its resources.
 
 use std::time::{Duration, Instant};
 
@@ -19,16 +19,16 @@ use crate::cluster::proxy::Line;
 /// Slots on each agent.
 const SLOTS: usize = 3;
 
-/// Most steps in one row.
+/// Maximum steps per slot and round.
 const STEPS_MAX: usize = 3;
 
-/// How long answers are lost, in milliseconds.
+/// Duration of the blockage, in milliseconds.
 const LOST_MS: std::ops::Range<u64> = 500..6_000;
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report.
+/// Runs the drill, cleans up, and returns a report with any violations.
 ///
 /// # Errors
-/// When there is no running cluster in the directory.
+/// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
     ground.add_slots_everywhere(SLOTS);
@@ -48,20 +48,20 @@ async fn lose(ground: &mut Ground, web: &mut Option<Web>, round: usize) -> anyho
     ground.take(burst).await?;
     ground.cluster.ended(&[member], DEADLINE).await?;
     set(ground, web.as_ref(), member, Line::CallerOnly);
-    ground.record.breaks(&name, "deaf");
+    ground.record.breaks(&name, "inbound blocked");
     ground.start(member)?;
     let time = Duration::from_millis(ground.rng.random_range(LOST_MS));
     wait::some(time).await;
     set(ground, web.as_ref(), member, Line::Open);
-    ground.record.mends(&name, "deaf");
+    ground.record.mends(&name, "inbound blocked");
     let healed_at = Instant::now();
     let mut settled = ground.settle(Failures::Forbidden).await?;
     settled.violations.extend(twice(ground).await?);
-    let what = format!("deaf for {} ms after its start", time.as_millis());
+    let what = format!("inbound blocked for {} ms after its start", time.as_millis());
     Ok(Round { round, on: name, what, healed_ms: healed_at.elapsed().as_millis(), ..settled })
 }
 
-/// Changes the lines between an agent and all masters.
+/// Sets the state of the links between an agent and all masters.
 fn set(ground: &Ground, web: Option<&Web>, agent: Member, line: Line) {
     for master in 0..ground.cluster.layout().masters.len() {
         let master = End::Process(Member::Master(master));
@@ -69,7 +69,7 @@ fn set(ground: &Ground, web: Option<&Web>, agent: Member, line: Line) {
     }
 }
 
-/// Agents that are on record more than once.
+/// Reports agents that are not in the registry exactly once.
 async fn twice(ground: &Ground) -> anyhow::Result<Vec<String>> {
     let leader = ground.leader_address().await?;
     let agents = ground.workload.client.get(&leader, "/api/v1/agents").await;
@@ -80,5 +80,5 @@ async fn twice(ground: &Ground) -> anyhow::Result<Vec<String>> {
         (&agent.name, entries().filter(is_it).count())
     });
     let wrong = known.filter(|(_, count)| *count != 1);
-    Ok(wrong.map(|(name, count)| format!("{name} is on record {count} times")).collect())
+    Ok(wrong.map(|(name, count)| format!("{name} is registered {count} times")).collect())
 }

@@ -1,6 +1,6 @@
-//! Drill `masters-wiped`: the directories of all masters are emptied, or set back to an older
-//! copy, round after round. Agents take no other cluster's orders and remove no data; with the
-//! right directories back, everything is as it was. Next: `disk_full.rs`.
+//! Drill `masters-wiped`: wipes all masters' directories or rolls them back to an older copy.
+//! Agents must not take orders from another cluster or remove data, and everything must recover
+//! once the right directories are restored.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,28 +19,28 @@ use crate::cluster::{Member, disk};
 /// Slots on each agent.
 const SLOTS: usize = 4;
 
-/// Most steps in one row.
+/// Maximum steps per slot and round.
 const STEPS_MAX: usize = 3;
 
-/// Status of a process that was refused.
+/// Exit code of an agent that refuses to join another cluster.
 const REFUSED: i32 = 1;
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report.
+/// Runs the drill, cleans up, and returns a report with any violations.
 ///
 /// # Errors
-/// When there is no running cluster in the directory.
+/// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
     ground.add_slots_everywhere(SLOTS);
     Ok(ground.drill(options.rounds, (), wipe, async |_, ()| Ok(())).await)
 }
 
-/// What the masters begin with.
+/// The state that the masters restart with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Loss {
-    /// Nothing: they form another cluster.
+    /// Empty directories, so they form a new cluster.
     Wiped,
-    /// A copy that does not know the last operations.
+    /// A copy from before the last operations.
     Older,
 }
 
@@ -108,7 +108,7 @@ async fn term(ground: &Ground) -> anyhow::Result<u64> {
     let address = ground.leader_address().await?;
     let server = ground.workload.client.get(&address, "/api/v1/server").await;
     let server = server.map_err(|error| anyhow::anyhow!("{error}"))?;
-    server["term"].as_u64().context("the leader does not tell its term")
+    server["term"].as_u64().context("the leader does not report its term")
 }
 
 fn masters(ground: &Ground) -> Vec<Member> {
@@ -119,7 +119,7 @@ fn master_dirs(ground: &Ground) -> Vec<PathBuf> {
     ground.cluster.layout().masters.iter().map(|master| PathBuf::from(&master.work_dir)).collect()
 }
 
-/// A directory of the same name with an ending.
+/// Returns a sibling path with the given extension.
 fn beside(dir: &Path, ending: &str) -> PathBuf {
     dir.with_extension(ending)
 }
@@ -138,7 +138,7 @@ fn start_masters(ground: &mut Ground) -> anyhow::Result<()> {
     masters(ground).into_iter().try_for_each(|member| ground.cluster.start(member))
 }
 
-/// Each agent ends with a reason, when it runs and when it is started again.
+/// Checks that each agent exits with a reason, both while running and when restarted.
 async fn exits(ground: &mut Ground) -> anyhow::Result<Vec<String>> {
     ground.leader().await?;
     let agents: Vec<Member> =
@@ -155,12 +155,12 @@ async fn exits(ground: &mut Ground) -> anyhow::Result<Vec<String>> {
         let name = ground.cluster.name(*member);
         let code = ground.cluster.exit_code(*member);
         if code != Some(REFUSED) {
-            violations.push(format!("{name} ended with {code:?} before another cluster"));
+            violations.push(format!("{name} exited with {code:?} on another cluster"));
         }
         let log = fs::read(ground.cluster.log(*member))?;
         let since = log.get(usize::try_from(seen)?..).unwrap_or_default();
         if !String::from_utf8_lossy(since).contains("belongs to cluster") {
-            violations.push(format!("{name} ended without its reason"));
+            violations.push(format!("{name} exited without logging the reason"));
         }
     }
     let address = ground.leader_address().await?;
@@ -172,8 +172,8 @@ async fn exits(ground: &mut Ground) -> anyhow::Result<Vec<String>> {
     Ok(violations)
 }
 
-/// An agent that has executed orders which the log does not have raises an alarm and keeps
-/// running. It gets no operations while it holds something else than the log says.
+/// Checks that an agent that is ahead of the log raises an alarm, keeps running, and gets no
+/// operations while its state differs from the log.
 async fn waits(ground: &Ground) -> anyhow::Result<Vec<String>> {
     let address = ground.leader_address().await?;
     let client = &ground.workload.client;
@@ -196,7 +196,8 @@ async fn waits(ground: &Ground) -> anyhow::Result<Vec<String>> {
             let held = observe::agent(client, &agent.http, &ground.run).await?;
             let here = observe::master(client, &ground.cluster, &address, &ground.run).await?;
             if held != here[place] {
-                violations.push(format!("{} was let in with more than the log knows", agent.name));
+                violations
+                    .push(format!("{} was admitted with state missing from the log", agent.name));
             }
         }
     }

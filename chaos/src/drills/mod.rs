@@ -1,8 +1,12 @@
-//! The drills. Each takes a running local cluster, breaks something, and checks every answer it
-//! ever got. Reading order: [`workload`] (the calls a drill makes), [`leader_kill`],
-//! [`framework_failover`]; then `ground` (what the drills on agents share), [`outcome`],
-//! [`agent_kill`]; then what the masters do: [`replace_members`], [`quiet_leader`]; and all that
-//! can break at once: [`storm`].
+//! The drills. Each takes a running local cluster, injects faults, checks every response, and
+//! removes what it created.
+//!
+//! - On masters: `leader_kill`, `framework_failover`, `replace_members`, `quiet_leader`,
+//!   `masters_wiped`, `large_state`, `dropped_packets`
+//! - On agents: `agent_kill`, `agent_reboot`, `agent_partition`, `stale_checkpoint`, `lost_answers`
+//! - On both: `disk_full`, `storm`
+//! - Shared: `workload` (calls), `fixture` (setup and checks), `links` (virtual network), `outcome`
+//!   (reports), `cleanup`
 
 pub mod agent_kill;
 pub mod agent_partition;

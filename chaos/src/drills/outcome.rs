@@ -1,4 +1,4 @@
-//! The table of the drills on agents. Next: `ground.rs`.
+//! The report of the drills that use the shared fixture.
 
 use std::fmt;
 
@@ -9,28 +9,28 @@ use comfy_table::{CellAlignment, Table, presets};
 pub struct Round {
     /// Number of the round, from 1.
     pub round: usize,
-    /// Whom it was about.
+    /// Name of the affected process.
     pub on: String,
-    /// What was done to it.
+    /// Description of the fault.
     pub what: String,
-    /// Calls of customers whose answers were held against each other.
+    /// Number of calls checked for linearizability.
     pub calls: usize,
     /// Operations that were accepted.
     pub accepted: usize,
-    /// Those that were done.
+    /// Operations that finished successfully.
     pub finished: usize,
-    /// Those that failed.
+    /// Operations that failed.
     pub failed: usize,
-    /// Until everything was in order again, in milliseconds.
+    /// Recovery time in milliseconds.
     pub healed_ms: u128,
-    /// Volumes checked at the end of the round, on each place.
+    /// Volumes checked at the end of the round.
     pub volumes: usize,
-    /// What did not hold.
+    /// Invariant violations of this round.
     pub violations: Vec<String>,
 }
 
 impl Round {
-    /// Adds what a part of the round came to.
+    /// Adds the counts and violations of a part of the round.
     pub(super) fn add(&mut self, part: Self) {
         self.accepted += part.accepted;
         self.finished += part.finished;
@@ -43,7 +43,7 @@ impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} {}, in order again after {} ms, {} accepted, {} finished, {} failed, {} violations",
+            "{} {}, recovered after {} ms, {} accepted, {} finished, {} failed, {} violations",
             self.on,
             self.what,
             self.healed_ms,
@@ -55,21 +55,21 @@ impl fmt::Display for Round {
     }
 }
 
-/// How a drill went.
+/// The report of a drill.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Seed of the drill's choices.
+    /// Random seed.
     pub seed: u64,
-    /// Its rounds.
+    /// The completed rounds.
     pub rounds: Vec<Round>,
-    /// What did not hold beside the rounds.
+    /// Violations outside the rounds, such as a failed cleanup.
     pub beside: Vec<String>,
-    /// What could not be tried on this machine, and why.
+    /// Parts that were skipped on this machine, with the reasons.
     pub skipped: Vec<String>,
 }
 
 impl Report {
-    /// Everything that did not hold.
+    /// Returns all violations.
     pub fn violations(&self) -> impl Iterator<Item = &String> {
         self.rounds.iter().flat_map(|round| &round.violations).chain(&self.beside)
     }
@@ -117,7 +117,7 @@ impl fmt::Display for Report {
         let mut times: Vec<u128> = self.rounds.iter().map(|round| round.healed_ms).collect();
         times.sort_unstable();
         if let (Some(worst), Some(median)) = (times.last(), times.get(times.len() / 2)) {
-            writeln!(f, "in order again: median {median} ms, worst {worst} ms")?;
+            writeln!(f, "recovery: median {median} ms, worst {worst} ms")?;
         }
         let sum = |count: fn(&Round) -> usize| self.rounds.iter().map(count).sum::<usize>();
         write!(

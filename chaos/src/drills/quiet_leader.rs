@@ -1,6 +1,5 @@
-//! Drill `quiet-leader`: nothing is broken, the machine is only busy. Threads that compute without
-//! a pause and one that writes and syncs all the time stand beside a cluster in use, and its
-//! leader must stay: each term that begins meanwhile is an election that nobody needed.
+//! Drill `quiet-leader`: injects no fault, but saturates the machine with busy threads and
+//! continuous fsyncs while the cluster is in use. Any new term is a spurious election.
 
 use std::fmt;
 use std::fs::File;
@@ -20,50 +19,50 @@ use crate::cluster::{Cluster, Member};
 use crate::drills::workload::Workload;
 use crate::report::record::Record;
 
-/// How long any state may take to come about.
+/// Timeout of each wait.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Bytes between two syncs of the noise.
+/// Bytes that the disk load writes between two syncs.
 const NOISE_BYTES: usize = 4 << 20;
 
-/// What to drill.
+/// The drill's options.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Directory of a running `holdfast dev` cluster.
     pub dir: PathBuf,
-    /// How long.
+    /// Duration of the drill.
     pub time: Duration,
-    /// Threads that compute without a pause.
+    /// Number of busy-looping threads.
     pub hogs: usize,
-    /// The run that it is part of.
+    /// The enclosing run, which may be cancelled.
     pub record: Record,
 }
 
-/// A term that began while nothing was broken.
+/// A spurious election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Election {
-    /// When, since the beginning.
+    /// Time since the start of the drill.
     pub after: Duration,
     /// The term.
     pub term: u64,
 }
 
-/// How it went.
+/// The drill's report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
-    /// How long it was.
+    /// Actual duration.
     pub time: Duration,
-    /// Threads that computed.
+    /// Number of busy-looping threads.
     pub hogs: usize,
-    /// Times that the noise was synced.
+    /// Number of syncs by the disk load.
     pub syncs: u64,
     /// Calls that were acknowledged.
     pub acknowledged: usize,
-    /// Longest time without one, in milliseconds.
+    /// Longest time without an acknowledged call, in milliseconds.
     pub gap_ms: u128,
-    /// The term it began with.
+    /// The initial term.
     pub term: u64,
-    /// Terms after it.
+    /// The elections that followed.
     pub elections: Vec<Election>,
 }
 
@@ -88,7 +87,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// What makes the machine busy, until it is dropped.
+/// CPU and disk load that runs until it is dropped.
 struct Noise {
     is_over: Arc<AtomicBool>,
     syncs: Arc<AtomicU64>,
@@ -113,7 +112,7 @@ impl Noise {
         let (over, count) = (Arc::clone(&is_over), Arc::clone(&syncs));
         threads.push(thread::Builder::new().name("drill-noise".to_owned()).spawn(move || {
             let block = vec![0x5A; NOISE_BYTES];
-            // A disk that is full makes no noise any more, and nothing else of it.
+            // A write error, such as a full disk, only ends the disk load.
             while !over.load(Ordering::Relaxed)
                 && file.rewind().is_ok()
                 && file.write_all(&block).is_ok()
@@ -130,17 +129,17 @@ impl Drop for Noise {
     fn drop(&mut self) {
         self.is_over.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            // A thread that panicked has made less noise; the report counts it.
+            // A panicked thread only reduces the load.
             drop(thread.join());
         }
         drop(std::fs::remove_file(&self.path));
     }
 }
 
-/// Runs the drill, removes what it made, and reports.
+/// Runs the drill, cleans up, and returns its report.
 ///
 /// # Errors
-/// When there is no running cluster with an agent in the directory, or it does not serve.
+/// Fails unless a serving cluster with an agent is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let cluster = Cluster::open(&options.dir)?;
     let client = Client::of_master(cluster.argv(Member::Master(0)))?;
@@ -171,7 +170,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
                 acknowledged_at = answer.at;
                 change = other(change);
             }
-            // Done or not: the other call says which, by being refused.
+            // An earlier call with unknown outcome took effect, so continue with the opposite one.
             Outcome::Refused { .. } => change = other(change),
             Outcome::Unknown { .. } | Outcome::NotExecuted { .. } => {}
         }
@@ -194,7 +193,7 @@ const fn other(change: Change) -> Change {
     }
 }
 
-/// The newest term that any master knows.
+/// Returns the highest term of any master.
 async fn term(workload: &Workload, cluster: &Cluster) -> anyhow::Result<u64> {
     wait::until("a master that answers", DEADLINE, async || {
         let mut newest = None;
@@ -205,7 +204,7 @@ async fn term(workload: &Workload, cluster: &Cluster) -> anyhow::Result<u64> {
             };
             newest = newest.max(server["term"].as_u64());
         }
-        newest.ok_or_else(|| "none names a term".to_owned())
+        newest.ok_or_else(|| "no master reports a term".to_owned())
     })
     .await
 }

@@ -1,6 +1,6 @@
-//! Drill `stale-checkpoint`: the checkpoint of an agent is put back to an older copy while its
-//! volumes stay, round after round. The cluster sees it, removes no data, and goes on after
-//! either remedy: the right checkpoint, or an operator's choices. Next: `masters_wiped.rs`.
+//! Drill `stale-checkpoint`: rolls an agent's checkpoint back to an older copy while its volumes
+//! remain. The cluster must detect it, remove no data, and recover with either remedy: restoring
+//! the right checkpoint, or an operator's reconciliation.
 
 use std::fs;
 use std::path::Path;
@@ -20,32 +20,32 @@ use crate::cluster::{Member, disk};
 /// Slots on each agent.
 const SLOTS: usize = 4;
 
-/// Most steps in one row.
+/// Maximum steps per slot and round.
 const STEPS_MAX: usize = 3;
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report.
+/// Runs the drill, cleans up, and returns a report with any violations.
 ///
 /// # Errors
-/// When there is no running cluster in the directory.
+/// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut ground = Ground::prepare(&options).await?;
     ground.add_slots_everywhere(SLOTS);
     Ok(ground.drill(options.rounds, (), set_back, remove_orphans).await)
 }
 
-/// How an agent comes back.
+/// The way that the agent is repaired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Remedy {
-    /// Its newest checkpoint is found again.
+    /// Its latest checkpoint is restored.
     Newest,
-    /// An operator takes what it holds, and forgets what it does not.
+    /// An operator accepts the agent's state.
     Accept,
 }
 
 async fn set_back(ground: &mut Ground, (): &mut (), round: usize) -> anyhow::Result<Round> {
     let agent = ground.agent_of(round);
     let member = Member::Agent(agent);
-    // In pairs, so that each of two agents meets both.
+    // Switch every two rounds, so that each of two agents gets both remedies.
     let remedy = if round.div_ceil(2) % 2 == 1 { Remedy::Newest } else { Remedy::Accept };
     ground.plan(agent, STEPS_MAX);
     let before = ground.do_all(Failures::Forbidden).await?;
@@ -55,7 +55,7 @@ async fn set_back(ground: &mut Ground, (): &mut (), round: usize) -> anyhow::Res
     let (old, new) = (work_dir.join("meta.old"), work_dir.join("meta.new"));
     let held: Vec<Holding> = ground.slots.iter().map(|slot| slot.holding.clone()).collect();
     copy_of_live(ground, member, || disk::copy(&meta, &old))?;
-    // At least one order behind the copy, so that it is older in any case.
+    // Run at least one more order, so that the copy is really stale.
     ground.plan(agent, STEPS_MAX);
     let since = ground.do_all(Failures::Forbidden).await?;
 
@@ -69,7 +69,7 @@ async fn set_back(ground: &mut Ground, (): &mut (), round: usize) -> anyhow::Res
     let mut violations = ground.lost_data(agent)?;
     violations.extend(refuses(ground, agent).await?);
     if known["id"] != ground.workload.agents[agent].as_str() {
-        violations.push(format!("it is called {} now", known["id"]));
+        violations.push(format!("its id changed to {}", known["id"]));
     }
 
     let begin = Instant::now();
@@ -101,7 +101,7 @@ async fn set_back(ground: &mut Ground, (): &mut (), round: usize) -> anyhow::Res
     })
 }
 
-/// Starts the agent on the checkpoint `new`, in place of the one at `meta`.
+/// Restarts the agent with the checkpoint `new` in place of `meta`.
 async fn put_back(
     ground: &mut Ground,
     member: Member,
@@ -115,7 +115,7 @@ async fn put_back(
     ground.cluster.start(member)
 }
 
-/// Copies while the process stands still: what it has written so far, as after a power cut.
+/// Copies while the process is paused, which gives a crash-consistent copy.
 fn copy_of_live(
     ground: &Ground,
     member: Member,
@@ -132,7 +132,7 @@ fn is_seen(known: &Value) -> bool {
         && known["status"].as_str().is_some_and(|status| status.starts_with("REGRESSED"))
 }
 
-/// Operations are refused while the difference stands.
+/// Checks that operations are rejected while the discrepancy exists.
 async fn refuses(ground: &Ground, agent: usize) -> anyhow::Result<Option<String>> {
     let mut probe = Slot::new(agent, format!("{}probe", ground.run));
     probe.plan_volume();
@@ -141,15 +141,15 @@ async fn refuses(ground: &Ground, agent: usize) -> anyhow::Result<Option<String>
     let answer = ground.workload.attempt(&mut target, &call).await?;
     Ok(match answer.outcome {
         Outcome::Refused { status: 409, .. } => None,
-        other => Some(format!("RESERVE on an agent that is set back: {other:?}")),
+        other => Some(format!("RESERVE on a rolled-back agent: {other:?}")),
     })
 }
 
-/// The operator's word: what the agent holds counts, what it does not is forgotten. The call
-/// names what was seen, so that nothing else is accepted.
+/// Reconciles by accepting the agent's state. The digest ensures that only the observed discrepancy
+/// is accepted.
 async fn accept(ground: &Ground, agent: usize) -> anyhow::Result<()> {
     let known = ground
-        .until_known(agent, "the agent tells what it holds", DEADLINE, |known| {
+        .until_known(agent, "the agent reports its discrepancy", DEADLINE, |known| {
             known["discrepancy"]["digest"].is_string()
         })
         .await?;
@@ -162,9 +162,8 @@ async fn accept(ground: &Ground, agent: usize) -> anyhow::Result<()> {
     }
 }
 
-/// The slots of the agent hold again what they held at the time of the copy. Volumes made since
-/// are data without a record; those destroyed since are records without data, which an operator
-/// gives up.
+/// Resets the agent's slots to their state at the time of the copy. Volumes created since become
+/// orphaned data; volumes destroyed since have no data and are force-destroyed.
 async fn give_up(ground: &mut Ground, agent: usize, held: &[Holding]) -> anyhow::Result<()> {
     let found = disk::volumes(&ground.work_dir(agent), &ground.run)?;
     let address = ground.leader_address().await?;
@@ -190,7 +189,7 @@ async fn give_up(ground: &mut Ground, agent: usize, held: &[Holding]) -> anyhow:
     Ok(())
 }
 
-/// What an operator does in the end about data without a record.
+/// Removes the orphaned volume directories, as an operator would.
 async fn remove_orphans(ground: &mut Ground, (): &mut ()) -> anyhow::Result<()> {
     for agent in 0..ground.workload.agents.len() {
         let folder = disk::folder(&ground.work_dir(agent));

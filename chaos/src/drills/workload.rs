@@ -1,5 +1,5 @@
-//! The calls a drill makes: their JSON, the hunt for the leader, and the closed-loop callers that
-//! keep calls in flight while something breaks. Next: `leader_kill.rs`.
+//! A drill's calls: their JSON, leader discovery, and closed-loop callers that keep calls in flight
+//! during a fault.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,13 +18,13 @@ use crate::client::{Client, Outcome, Reply, wait};
 /// Role that every drill reserves for.
 pub const ROLE: &str = "drill";
 
-/// How long a cluster may be without a leader before the drill gives up.
+/// Time without a leader after which the drill fails.
 const LEADERLESS_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Size of the volumes that callers make in flight, in thousandths of a MB.
 const SMALL_VOLUME_MILLI: i64 = 10;
 
-/// What all callers of a drill share.
+/// The state shared by all callers of a drill.
 #[derive(Debug)]
 pub struct Workload {
     /// The HTTP client.
@@ -35,25 +35,25 @@ pub struct Workload {
     pub agents: Vec<String>,
 }
 
-/// The end of one call.
+/// The result of one call.
 #[derive(Debug, Clone)]
 pub struct Answer {
-    /// How it ended; never [`Outcome::NotExecuted`].
+    /// The outcome; never [`Outcome::NotExecuted`].
     pub outcome: Outcome,
-    /// The id under which the operation can be looked up; only of accepted calls.
+    /// The operation id, if the call was accepted.
     pub operation_id: Option<String>,
-    /// Address of the master that was asked last.
+    /// Address of the last master that was tried.
     pub by: String,
-    /// When.
+    /// Time of the response.
     pub at: Instant,
 }
 
 impl Workload {
-    /// Makes the call until its outcome is known, or certainly unknown. `target` is the address
-    /// to begin with and is left at the one that answered.
+    /// Retries a call as long as it was certainly not executed. `target` is the first address to
+    /// try, and is updated to the one that answered.
     ///
     /// # Errors
-    /// When no master executes anything for a minute.
+    /// Fails if no master executes the call within a minute.
     pub async fn attempt(&self, target: &mut String, call: &Value) -> anyhow::Result<Answer> {
         let begin = Instant::now();
         loop {
@@ -122,7 +122,7 @@ impl Workload {
         volume
     }
 
-    /// So much of a resource, reserved under `label`.
+    /// Builds a resource of `milli` thousandths, reserved under `label`.
     pub(super) fn reserved(&self, name: &str, milli: i64, label: &str) -> Value {
         json!({
             "name": name,
@@ -142,12 +142,12 @@ impl Workload {
     }
 }
 
-/// What happens to the size of a volume, in thousandths of a MB.
+/// A change in a volume's size, in thousandths of a MB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resize {
-    /// It takes this much of its pool.
+    /// Grows by this amount.
     Grow(i64),
-    /// It gives this much back.
+    /// Shrinks by this amount.
     Shrink(i64),
 }
 
@@ -172,18 +172,18 @@ pub fn operator_call(agent_id: &str, kind: &str, resources: &[Value]) -> Value {
     })
 }
 
-/// `milli` thousandths as a JSON number, through its decimal text: no float is divided.
+/// Converts thousandths to a JSON number through decimal text, which avoids rounding errors.
 pub(super) fn decimal(milli: i64) -> Value {
     let text = format!("{}.{:03}", milli / 1000, milli % 1000);
     serde_json::from_str(&text).expect("digits, a point and three digits are a JSON number")
 }
 
-/// What tells the callers of one round how far it is.
+/// The progress of a round, shared with its callers.
 #[derive(Debug)]
 pub struct Progress {
     /// Calls acknowledged in this round.
     pub accepted: AtomicUsize,
-    /// When the leader was killed; none before.
+    /// The time of the leader's kill, once it has happened.
     pub killed: watch::Sender<Option<Instant>>,
 }
 
@@ -193,14 +193,14 @@ impl Default for Progress {
     }
 }
 
-/// One ended call of a caller.
+/// A completed call.
 #[derive(Debug, Clone)]
 pub struct Ended {
-    /// What it was about.
+    /// The object of the call.
     pub subject: Subject,
-    /// Made or removed.
+    /// Whether it was created or removed.
     pub change: Change,
-    /// How it ended.
+    /// The call's result.
     pub answer: Answer,
 }
 
@@ -221,7 +221,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// A caller with choices of its own, drawn from `seed`.
+    /// Creates a caller with its own random `seed`.
     #[must_use]
     pub fn new(
         workload: Arc<Workload>,
@@ -244,11 +244,11 @@ impl Caller {
         }
     }
 
-    /// Calls until one that began after the kill is acknowledged. Gives up at the first refusal,
-    /// because nothing this caller asks for should be refused.
+    /// Sends calls until one that started after the kill is acknowledged. Stops at the first
+    /// rejection, since all its calls are valid.
     ///
     /// # Errors
-    /// When no master executes anything for a minute.
+    /// Fails if no master executes a call within a minute.
     pub async fn run(mut self) -> anyhow::Result<Vec<Ended>> {
         let mut calls = Vec::new();
         loop {

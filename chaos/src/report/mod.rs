@@ -1,4 +1,8 @@
-//! The table a drill ends with, and the shape of all such tables. Next: `drills/`.
+//! Drill reports. This file has the text table of the `leader-kill` drill and the table layout that
+//! other drills share.
+//!
+//! - `record/`: collects responses, faults and check results during a run
+//! - `html/`: renders them as an HTML report
 
 pub mod html;
 pub mod record;
@@ -14,7 +18,7 @@ pub struct Round {
     pub round: usize,
     /// Number of the killed master.
     pub killed: u64,
-    /// Number of the master that led afterwards.
+    /// Id of the new leader.
     pub leader: u64,
     /// From the kill to the first call acknowledged by another master, in milliseconds.
     pub gap_ms: u128,
@@ -22,25 +26,25 @@ pub struct Round {
     pub acknowledged: usize,
     /// Calls of this round whose outcome stayed unknown.
     pub unknown: usize,
-    /// Objects checked at the end of the round, on each place.
+    /// Objects checked at the end of the round, on each master and agent.
     pub checked: usize,
-    /// What did not hold.
+    /// Invariant violations of this round.
     pub violations: Vec<String>,
 }
 
-/// How a drill went.
+/// The report of the `leader-kill` drill.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Seed of the drill's choices.
+    /// Random seed.
     pub seed: u64,
-    /// Its rounds.
+    /// The completed rounds.
     pub rounds: Vec<Round>,
-    /// What did not hold in the end, while everything was removed again.
+    /// Violations outside the rounds, such as a failed cleanup.
     pub cleanup: Vec<String>,
 }
 
 impl Report {
-    /// Everything that did not hold.
+    /// Returns all violations.
     pub fn violations(&self) -> impl Iterator<Item = &String> {
         self.rounds.iter().flat_map(|round| &round.violations).chain(&self.cleanup)
     }
@@ -88,13 +92,12 @@ impl fmt::Display for Report {
     }
 }
 
-/// What every drill prints of its rounds: a line for each, what did not hold, and the median and
-/// the worst of the times.
+/// A drill's text report: a row per round, the violations, and median and worst times.
 pub(crate) struct RoundTable<'a, const N: usize> {
     pub(crate) header: [&'static str; N],
     pub(crate) rows: Vec<[String; N]>,
     pub(crate) violations: Vec<&'a String>,
-    /// Milliseconds of each round, by what they are of.
+    /// Named series of per-round times, in milliseconds.
     pub(crate) times: Vec<(&'static str, Vec<u128>)>,
 }
 

@@ -1,7 +1,6 @@
-//! Slots: what a drill on agents asks for. Each is one label on one agent, under which nothing is
-//! reserved, or a pool of disk, or a pool with a volume cut from it. Calls on one slot build on
-//! each other, and calls on different slots have nothing in common. Pure: no HTTP, no disk.
-//! Next: `slots/verdict.rs`.
+//! Slots, the workload of the drills on agents. A slot is one label on one agent that holds
+//! nothing, a pool of disk, or a pool with a volume. Steps on one slot depend on each other;
+//! different slots are independent. `verdict/` checks the results.
 
 pub mod verdict;
 
@@ -16,12 +15,12 @@ const VOLUME_MILLI: i64 = 4_000;
 /// By how much a volume grows or shrinks.
 const STEP_MILLI: i64 = 1_500;
 
-/// What is held under the label of a slot.
+/// The resources under a slot's label.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Holding {
     /// Nothing.
     Nothing,
-    /// A pool, all of it plain.
+    /// A pool without a volume.
     Pool,
     /// A pool with a volume.
     Volume {
@@ -37,9 +36,9 @@ pub enum Holding {
 pub enum Step {
     /// Reserves the pool.
     Reserve,
-    /// Gives the pool back.
+    /// Unreserves the pool.
     Unreserve,
-    /// Cuts a volume from the pool.
+    /// Creates a volume from the pool.
     Create,
     /// Removes the volume and its data.
     Destroy,
@@ -49,33 +48,33 @@ pub enum Step {
     Shrink,
 }
 
-/// A step that was sent, or is about to be.
+/// A planned or sent step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Asked {
     /// The step.
     pub step: Step,
-    /// What was held before, if all that came earlier went well.
+    /// The state before the step, if all earlier steps succeeded.
     pub before: Holding,
-    /// What is held if this went well too.
+    /// The state after the step, if it succeeds too.
     pub after: Holding,
-    /// How the call ended; none while it is under way.
+    /// The call's outcome; `None` until it has completed.
     pub outcome: Option<Outcome>,
-    /// The id under which it can be looked up; only when it was accepted.
+    /// The operation id, if the call was accepted.
     pub operation_id: Option<String>,
 }
 
 /// One label on one agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Slot {
-    /// Place of the agent in the cluster's list.
+    /// Index of the agent.
     pub agent: usize,
     /// The label; no two slots share one.
     pub label: String,
-    /// What is held, as far as it was found out.
+    /// The last confirmed state.
     pub holding: Holding,
-    /// Steps whose end is not found out, in their order.
+    /// Unresolved steps, in order.
     pub asked: Vec<Asked>,
-    /// Volumes made so far: each has an id of its own.
+    /// Number of volumes created, for unique ids.
     made: usize,
 }
 
@@ -86,7 +85,7 @@ impl Slot {
         Self { agent, label, holding: Holding::Nothing, asked: Vec::new(), made: 0 }
     }
 
-    /// What is held if all that was asked goes well.
+    /// Returns the state after all unresolved steps succeed.
     #[must_use]
     pub fn ahead(&self) -> &Holding {
         self.asked.last().map_or(&self.holding, |asked| &asked.after)
@@ -101,7 +100,7 @@ impl Slot {
         }
     }
 
-    /// Plans one more step, one of those that are possible by then.
+    /// Plans one random step that is valid after the earlier ones.
     pub fn plan(&mut self, rng: &mut impl Rng) {
         let before = self.ahead().clone();
         let step = match &before {
@@ -118,7 +117,7 @@ impl Slot {
         self.add(step, before);
     }
 
-    /// Plans the steps that leave nothing.
+    /// Plans the steps that empty the slot.
     pub fn plan_end(&mut self) {
         if matches!(self.ahead(), Holding::Volume { .. }) {
             self.add(Step::Destroy, self.ahead().clone());
@@ -128,7 +127,7 @@ impl Slot {
         }
     }
 
-    /// Plans the steps to a volume, from wherever the slot is.
+    /// Plans the steps that leave the slot with a volume.
     pub fn plan_volume(&mut self) {
         if *self.ahead() == Holding::Nothing {
             self.add(Step::Reserve, Holding::Nothing);
@@ -138,7 +137,7 @@ impl Slot {
         }
     }
 
-    /// Plans the end of the volume, if there is one.
+    /// Plans the destruction of the volume, if there is one.
     pub fn plan_destroy(&mut self) {
         if matches!(self.ahead(), Holding::Volume { .. }) {
             self.add(Step::Destroy, self.ahead().clone());
@@ -165,8 +164,7 @@ impl Slot {
         self.asked.push(Asked { step, before, after, outcome: None, operation_id: None });
     }
 
-    /// What a step is about: the volume as it is before a change of its size or its end, and as
-    /// it is made.
+    /// Returns the object that a step names: the new volume for CREATE, else the state before.
     #[must_use]
     pub fn subject(&self, asked: &Asked) -> Subject {
         let volume = match asked.step {

@@ -1,4 +1,4 @@
-//! The JSON of the framework's calls. Must not know what became of any. Next: `framework.rs`.
+//! Builds the JSON of the framework's calls.
 
 use serde_json::{Value, json};
 
@@ -8,16 +8,16 @@ use crate::drills::workload::ROLE;
 /// Disk of a job's volume, in MB.
 const VOLUME_MB: u32 = 1;
 
-/// Where a task finds its volume, below its sandbox.
+/// The volume's path in the task's sandbox.
 const MOUNT: &str = "data";
 
 /// File in the volume to which each start of the task adds its process id.
 pub(in crate::drills) const STARTS: &str = "starts";
 
-/// What one job takes of an offer: cpus in hundredths, memory and disk in MB.
+/// The resources of one job: CPUs, and memory and disk in MB.
 pub(in crate::drills) const JOB: (f64, f64, f64) = (0.01, 1.0, 1.0);
 
-/// Who the framework is.
+/// The framework's identity.
 #[derive(Debug, Clone)]
 pub(in crate::drills) struct Identity {
     pub(in crate::drills) framework_id: Option<String>,
@@ -102,7 +102,7 @@ impl Identity {
         self.call("ACKNOWLEDGE_OPERATION_STATUS", "acknowledge_operation_status", body)
     }
 
-    /// Asks where tasks stand; none means all that the master knows.
+    /// Builds a RECONCILE call; an empty list requests implicit reconciliation.
     pub(in crate::drills) fn reconcile(&self, tasks: &[(&str, Option<&str>)]) -> Value {
         let task = |(id, agent): &(&str, Option<&str>)| {
             let mut task = json!({"task_id": {"value": id}});
@@ -151,7 +151,7 @@ impl Identity {
     }
 }
 
-/// The framework's name of an operation.
+/// Builds the framework's id for an operation.
 pub(in crate::drills) fn operation_id(task_id: &str, attempt: u32, step: &str) -> String {
     format!("{task_id}.{attempt}.{step}")
 }

@@ -1,6 +1,5 @@
-//! The drill's scheduler: a few jobs, each a task on a volume of its own. It takes note of all it
-//! is told, acknowledges it, finds the leader again, and asks about what it does not know. Must
-//! not know what the drill breaks. Next: `mod.rs`.
+//! The drill's scheduler. Each job is a task on its own volume. The scheduler records and
+//! acknowledges all updates, resubscribes after a failover, and reconciles unconfirmed launches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,22 +11,22 @@ use super::calls::{self, Identity, JOB};
 use crate::client::scheduler::{Subscribed, Subscription};
 use crate::client::{Client, Outcome, wait};
 
-/// How long a cluster may be without a leader before the drill gives up.
+/// Time without a leader after which the drill fails.
 const LEADERLESS_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Jobs that one ACCEPT starts at most.
 const JOBS_PER_ACCEPT: usize = 5;
 
-/// Where a job stands, as far as the framework was told.
+/// The state of a job, as known to the framework.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::drills) enum Stage {
-    /// It waits for an offer.
+    /// Waiting for an offer.
     Wanted,
-    /// An ACCEPT is out, and nothing is heard yet.
+    /// An ACCEPT was sent and no status has arrived yet.
     Sent,
-    /// Its task runs.
+    /// The task is running.
     Running,
-    /// Its task ended.
+    /// The task reached this terminal state.
     Ended(String),
 }
 
@@ -49,25 +48,25 @@ pub(in crate::drills) struct Prepared {
     pub(in crate::drills) task_ids: Vec<String>,
 }
 
-/// What the framework knows.
+/// The framework's state.
 pub(in crate::drills) struct Framework {
     pub(in crate::drills) client: Client,
     pub(in crate::drills) identity: Identity,
     pub(in crate::drills) jobs: BTreeMap<String, Job>,
-    /// Final statuses by operation: state and uuid of each that was ever told.
+    /// Every final status received for each operation, as state and uuid.
     pub(in crate::drills) operations: BTreeMap<String, BTreeSet<(String, String)>>,
-    /// What should never have been told.
+    /// Unexpected events.
     pub(in crate::drills) violations: Vec<String>,
-    /// When the last stream opened, and when the first offer came on it.
+    /// The times of the last subscription and of its first offer.
     pub(in crate::drills) subscribed_at: Instant,
     pub(in crate::drills) offered_at: Option<Instant>,
-    /// Tasks that a reconciliation named since it was asked for.
+    /// Task states from reconciliation since it was last requested.
     pub(in crate::drills) reconciled: BTreeMap<String, String>,
     masters: Vec<String>,
     stream: Option<Box<Subscription>>,
     /// Whether tasks are being ended on purpose.
     pub(in crate::drills) is_ending: bool,
-    /// Tasks that are ended with their agent, and with any final state.
+    /// Tasks that die with their agent and may end in any terminal state.
     pub(in crate::drills) doomed: BTreeSet<String>,
 }
 
@@ -95,17 +94,17 @@ impl Framework {
         Ok(self.stream.as_ref().context("no stream is open")?.address.as_str())
     }
 
-    /// Wants one more job.
+    /// Adds a job.
     pub(in crate::drills) fn want(&mut self, task_id: String) {
         self.jobs.insert(task_id, Job { stage: Stage::Wanted, agent_id: None, attempt: 0 });
     }
 
-    /// Jobs at a stage.
+    /// Counts the jobs in `stage`.
     pub(in crate::drills) fn count(&self, stage: &Stage) -> usize {
         self.jobs.values().filter(|job| job.stage == *stage).count()
     }
 
-    /// Opens a stream at whoever leads, and asks about what is not known.
+    /// Subscribes at the leader and reconciles unconfirmed launches.
     pub(in crate::drills) async fn subscribe(&mut self) -> anyhow::Result<()> {
         let begin = Instant::now();
         self.stream = None;
@@ -114,7 +113,7 @@ impl Framework {
         let mut target = self.masters[0].clone();
         loop {
             if begin.elapsed() > LEADERLESS_DEADLINE {
-                bail!("no master takes SUBSCRIBE for {} s", LEADERLESS_DEADLINE.as_secs());
+                bail!("no master accepted SUBSCRIBE for {} s", LEADERLESS_DEADLINE.as_secs());
             }
             match self.client.subscribe(&target, &self.identity.subscribe()).await {
                 Subscribed::Refused(reason) => bail!("SUBSCRIBE: {reason}"),
@@ -140,7 +139,9 @@ impl Framework {
     async fn subscribed(&mut self, event: &Value) -> anyhow::Result<()> {
         let id = event["subscribed"]["framework_id"]["value"].as_str().context("no id")?;
         match &self.identity.framework_id {
-            Some(own) if own != id => self.violations.push(format!("{own} is called {id} now")),
+            Some(own) if own != id => {
+                self.violations.push(format!("id changed from {own} to {id}"))
+            }
             _ => self.identity.framework_id = Some(id.to_owned()),
         }
         let sent = self.jobs.iter().filter(|(_, job)| job.stage == Stage::Sent);
@@ -152,27 +153,26 @@ impl Framework {
         Ok(())
     }
 
-    /// Sends a call on the open stream. What is not executed is no error: the stream is about to
-    /// end, and all is asked about anew.
+    /// Sends a call on the open stream. A lost call is not an error: the stream is about to end,
+    /// and reconciliation follows.
     pub(in crate::drills) async fn send(&mut self, call: &Value) -> anyhow::Result<()> {
         let Some(stream) = &self.stream else { return Ok(()) };
         match self.client.schedule(&stream.address, &stream.stream_id, call).await {
             Outcome::Accepted | Outcome::NotExecuted { .. } | Outcome::Unknown { .. } => Ok(()),
-            // The stream was ended a moment ago, and that is still to be read.
+            // The stream has just been closed, and we have not read its end yet.
             Outcome::Refused { status: 403, .. } => Ok(()),
             Outcome::Refused { status, text } => bail!("{}: {status} {text}", call["type"]),
         }
     }
 
-    /// Asks for everything that the master knows of this framework.
+    /// Requests implicit reconciliation.
     pub(in crate::drills) async fn reconcile_all(&mut self) -> anyhow::Result<()> {
         self.reconciled.clear();
         let call = self.identity.reconcile(&[]);
         self.send(&call).await
     }
 
-    /// Takes in events, sends what they call for, and subscribes again when the stream ends,
-    /// until `done` holds.
+    /// Handles events, resubscribing when the stream ends, until `done` succeeds.
     pub(in crate::drills) async fn until(
         &mut self,
         what: &str,
@@ -193,7 +193,7 @@ impl Framework {
         Ok(())
     }
 
-    /// Takes in events until an ACCEPT is ready.
+    /// Handles events until an ACCEPT is ready to send.
     pub(in crate::drills) async fn next_accept(
         &mut self,
         deadline: Duration,
@@ -215,14 +215,14 @@ impl Framework {
         self.posted(&task_ids, &outcome)
     }
 
-    /// What an ACCEPT came to, as far as its answer says.
+    /// Updates the jobs from the outcome of their ACCEPT.
     pub(in crate::drills) fn posted(
         &mut self,
         task_ids: &[String],
         outcome: &Outcome,
     ) -> anyhow::Result<()> {
         match outcome {
-            // Statuses will tell, or a reconciliation after the end of the stream.
+            // Status updates, or reconciliation after a failover, will give the result.
             Outcome::Accepted | Outcome::Unknown { .. } => {}
             Outcome::NotExecuted { .. } | Outcome::Refused { status: 403, .. } => {
                 for (_, job) in self.jobs.iter_mut().filter(|(id, _)| task_ids.contains(id)) {
@@ -234,7 +234,7 @@ impl Framework {
         Ok(())
     }
 
-    /// One event, or the end of the stream.
+    /// Handles one event or the end of the stream.
     async fn step(&mut self) -> anyhow::Result<Option<Prepared>> {
         let Some(stream) = &mut self.stream else {
             self.subscribe().await?;
@@ -250,16 +250,16 @@ impl Framework {
             "UPDATE_OPERATION_STATUS" => {
                 self.operation(&event["update_operation_status"]["status"]).await?;
             }
-            "ERROR" => self.violations.push(format!("told {}", event["error"])),
+            "ERROR" => self.violations.push(format!("received {}", event["error"])),
             "FAILURE" if !self.is_ending && self.doomed.is_empty() => {
-                self.violations.push(format!("told {event}"))
+                self.violations.push(format!("received {event}"))
             }
             _ => {}
         }
         Ok(None)
     }
 
-    /// Uses the first offer that fits, and gives the others back.
+    /// Uses the first offer that fits and declines the others.
     async fn offers(&mut self, offers: &Value) -> anyhow::Result<Option<Prepared>> {
         self.offered_at.get_or_insert_with(Instant::now);
         let mut prepared = None;
@@ -275,7 +275,7 @@ impl Framework {
             unwanted.push(id.to_owned());
         }
         if !unwanted.is_empty() {
-            // A refusal also holds for what is left of a larger offer that was used since.
+            // A filter would also cover the remainder of a used offer, so set none while jobs wait.
             let seconds = if self.count(&Stage::Wanted) == 0 { 3600.0 } else { 0.0 };
             let call = self.identity.decline(&unwanted, seconds);
             self.send(&call).await?;
@@ -311,13 +311,13 @@ impl Framework {
             self.reconciled.insert(task_id.to_owned(), state.to_owned());
         }
         let Some(job) = self.jobs.get_mut(task_id) else {
-            self.violations.push(format!("told of task {task_id}, which nobody launched"));
+            self.violations.push(format!("update for task {task_id}, which was never launched"));
             return Ok(());
         };
         match (state, &job.stage) {
             ("TASK_STAGING" | "TASK_STARTING" | "TASK_KILLING", _) => {}
             ("TASK_RUNNING", Stage::Sent | Stage::Running) => job.stage = Stage::Running,
-            // It never came to be: the ACCEPT was lost with its leader, or its offers were.
+            // The task never launched: the ACCEPT or its offer was lost in the failover.
             ("TASK_UNKNOWN" | "TASK_DROPPED" | "TASK_GONE", Stage::Sent) => {
                 job.stage = Stage::Wanted;
                 job.agent_id = None;
@@ -351,19 +351,18 @@ impl Framework {
         Ok(())
     }
 
-    /// Operations that were told anything but one final status, and those of running tasks that
-    /// were told none.
+    /// Reports operations with several final statuses, and those of running tasks without one.
     pub(in crate::drills) fn feedback(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         for (id, told) in self.operations.iter().filter(|(_, told)| told.len() > 1) {
-            wrong.push(format!("operation {id} was told several final statuses: {told:?}"));
+            wrong.push(format!("operation {id} received several final statuses: {told:?}"));
         }
         for (task_id, job) in self.jobs.iter().filter(|(_, job)| job.stage == Stage::Running) {
             for step in ["reserve", "create"] {
                 let id = calls::operation_id(task_id, job.attempt, step);
                 let told = self.operations.get(&id).and_then(BTreeSet::first);
                 if told.is_none_or(|(state, _)| state != "OPERATION_FINISHED") {
-                    wrong.push(format!("operation {id} of a running task was told {told:?}"));
+                    wrong.push(format!("operation {id} of a running task received {told:?}"));
                 }
             }
         }
@@ -371,7 +370,7 @@ impl Framework {
     }
 }
 
-/// How many jobs an offer has room for.
+/// Returns how many jobs fit into an offer.
 fn fitting(offer: &Value) -> usize {
     let of = |name: &str| {
         let resources = offer["resources"].as_array().into_iter().flatten();

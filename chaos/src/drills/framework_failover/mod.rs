@@ -1,8 +1,10 @@
-//! Drill `framework-failover`: a scheduler with tasks on volumes, and a leader that is killed
-//! while an ACCEPT is in flight, round after round. No task and no volume may be lost, no task
-//! may be started twice, and each operation is told one final status.
+//! Drill `framework-failover`: runs a scheduler with tasks on volumes and repeatedly kills the
+//! leader during an ACCEPT. No task or volume may be lost, no task may start twice, and each
+//! operation must get exactly one final status.
 //!
-//! Reading order: `calls.rs`, `framework.rs`, `report.rs`, this file.
+//! - `framework.rs`: the scheduler
+//! - `calls.rs`: its JSON calls
+//! - `report.rs`: the report
 
 pub(super) mod calls;
 pub(super) mod framework;
@@ -27,24 +29,24 @@ use crate::drills::cleanup::sweep;
 use crate::drills::workload::ROLE;
 use crate::report::record::Record;
 
-/// How long any state may take to come about.
+/// Timeout of each wait.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Longest time between an ACCEPT and the leader's death, in microseconds.
 const KILL_AFTER_MAX_US: u64 = 6_000;
 
-/// What to drill.
+/// The drill's options.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Directory of a running `holdfast dev` cluster.
     pub dir: PathBuf,
-    /// How many leaders to kill.
+    /// Number of leaders to kill.
     pub rounds: usize,
-    /// How many tasks run in the end, at least one a round.
+    /// Total number of tasks, at least one per round.
     pub tasks: usize,
-    /// Seed of the drill's choices; drawn when not given.
+    /// Random seed; chosen randomly if `None`.
     pub seed: Option<u64>,
-    /// Where answers are noted.
+    /// Receives the responses.
     pub record: Record,
 }
 
@@ -59,13 +61,13 @@ struct Drill {
     made: usize,
 }
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report.
+/// Runs the drill, cleans up, and returns a report with any violations.
 ///
 /// # Errors
-/// When there is no running cluster in the directory, or more rounds than tasks.
+/// Fails if no cluster is running in the directory, or there are more rounds than tasks.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     if options.rounds > options.tasks {
-        bail!("{} rounds want a task each, and there are {}", options.rounds, options.tasks);
+        bail!("{} rounds need one task each, but --tasks is {}", options.rounds, options.tasks);
     }
     let seed = options.seed.unwrap_or_else(|| rand::rng().random());
     let mut report = Report { seed, ..Report::default() };
@@ -97,7 +99,7 @@ impl Drill {
     async fn prepare(options: &Options, seed: u64) -> anyhow::Result<Self> {
         let cluster = Cluster::open(&options.dir)?;
         if let Some(dead) = cluster.members().find(|member| !cluster.is_alive(*member)) {
-            bail!("{} does not run; start it with: holdfast dev", cluster.name(dead));
+            bail!("{} is not running; start it with: holdfast dev", cluster.name(dead));
         }
         let client = Client::of_master(cluster.argv(Member::Master(0)))?.noted(&options.record);
         let leader = observe::leader(&client, &cluster, DEADLINE).await?;
@@ -110,7 +112,7 @@ impl Drill {
             let id = id.with_context(|| format!("{} is not registered", agent.name))?;
             agents.insert(id.to_owned(), PathBuf::from(&agent.work_dir));
         }
-        // The clock keeps the names of two runs with one seed apart.
+        // The timestamp distinguishes two runs with the same seed.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let run = format!("{seed:x}-{:x}-", now.as_millis());
         let framework = Framework::new(client, cluster.masters(), &format!("drill {run}"));
@@ -199,7 +201,7 @@ impl Drill {
         masters.iter().position(|master| master == address).context("a master of the cluster")
     }
 
-    /// Every operation of a running task has been told its end: that may come after its task's.
+    /// Waits for the final status of every running task's operations, which may follow the task's.
     async fn told_finished(&mut self) -> anyhow::Result<()> {
         self.framework
             .until("statuses of all operations", DEADLINE, |framework| {
@@ -211,7 +213,7 @@ impl Drill {
             .await
     }
 
-    /// The leader names every task, and says that it runs.
+    /// Checks that implicit reconciliation reports every task as running.
     async fn check_reconciliation(&mut self) -> anyhow::Result<Vec<String>> {
         self.framework.reconcile_all().await?;
         self.framework
@@ -226,7 +228,7 @@ impl Drill {
         Ok(wrong.map(|(id, state)| format!("task {id} is {state} by reconciliation")).collect())
     }
 
-    /// The leader lists every task and every volume.
+    /// Checks that the leader lists every task and volume.
     async fn check_master(&self) -> anyhow::Result<Vec<String>> {
         let address = self.framework.address()?;
         let client = &self.framework.client;
@@ -239,7 +241,7 @@ impl Drill {
             let states: Vec<&Value> =
                 listed.filter(|task| task["id"] == json!(id)).map(|task| &task["state"]).collect();
             if states != [&json!("TASK_RUNNING")] {
-                wrong.push(format!("/tasks says of {id}: {states:?}"));
+                wrong.push(format!("/tasks lists {id} as {states:?}"));
             }
             let holders = groups.iter().filter_map(|groups| groups.get(id));
             let volumes: usize = holders.map(|group| group.volumes.len()).sum();
@@ -257,7 +259,7 @@ impl Drill {
         Ok(work_dir.join("volumes/roles").join(ROLE).join(task_id))
     }
 
-    /// Each running task wrote one line into its volume, and that process lives.
+    /// Checks that each running task was started exactly once and that its process is alive.
     fn check_starts(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         let running = self.framework.jobs.iter().filter(|(_, job)| job.stage == Stage::Running);
@@ -276,11 +278,11 @@ impl Drill {
 
     fn starts(&self, task_id: &str) -> anyhow::Result<Vec<u32>> {
         let text = fs::read_to_string(self.folder(task_id)?.join(calls::STARTS))?;
-        text.lines().map(|line| line.parse().context("a line that is no process id")).collect()
+        text.lines().map(|line| line.parse().context("a line is not a process id")).collect()
     }
 
-    /// Ends half of the tasks one by one and the rest with the framework, then removes volumes
-    /// and reservations, and sees all of it gone.
+    /// Kills half of the tasks individually and the rest by teardown, then removes volumes and
+    /// reservations and checks that they are gone.
     async fn clean_up(&mut self) -> anyhow::Result<()> {
         for member in self.cluster.members() {
             if !self.cluster.is_alive(member) {

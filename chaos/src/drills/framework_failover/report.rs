@@ -1,4 +1,4 @@
-//! The table of the drill.
+//! The report of the `framework-failover` drill.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ pub struct Round {
     pub round: usize,
     /// Number of the killed master.
     pub killed: u64,
-    /// Number of the master that led afterwards.
+    /// Id of the new leader.
     pub leader: u64,
     /// From the kill until the framework was subscribed again, in milliseconds.
     pub subscribed_ms: u128,
@@ -19,7 +19,7 @@ pub struct Round {
     pub offered_ms: u128,
     /// Tasks that ran at the end of the round.
     pub tasks: usize,
-    /// What did not hold.
+    /// Invariant violations of this round.
     pub violations: Vec<String>,
 }
 
@@ -39,21 +39,21 @@ impl fmt::Display for Round {
     }
 }
 
-/// How the drill went.
+/// The drill's report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Seed of the drill's choices.
+    /// Random seed.
     pub seed: u64,
-    /// Its rounds.
+    /// The completed rounds.
     pub rounds: Vec<Round>,
-    /// Operations that were told a final status.
+    /// Operations that received a final status.
     pub operations: usize,
-    /// What did not hold beside the rounds.
+    /// Violations outside the rounds, such as a failed cleanup.
     pub cleanup: Vec<String>,
 }
 
 impl Report {
-    /// Everything that did not hold.
+    /// Returns all violations.
     pub fn violations(&self) -> impl Iterator<Item = &String> {
         self.rounds.iter().flat_map(|round| &round.violations).chain(&self.cleanup)
     }

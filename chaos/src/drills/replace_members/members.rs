@@ -1,5 +1,4 @@
-//! Masters that come and go, as an operator makes them: processes with `--join`, and the calls on
-//! `/api/v1/servers`. Must not know what is replicated. Next: `../quiet_leader.rs`.
+//! Adds and removes masters as an operator would: with `--join` and `/api/v1/servers`.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -13,7 +12,7 @@ use crate::client::{Outcome, wait};
 use crate::cluster::{Cluster, MasterEntry, Member};
 use crate::drills::workload::Workload;
 
-/// How long a change may take: a new master has to catch up.
+/// Timeout of a change, including a new master's catch-up.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Distance of a master's peer port from its public one.
@@ -21,16 +20,16 @@ const PEER_OFFSET: u16 = 1000;
 /// Distance of the port for `zk://` from the public one.
 const ZK_OFFSET: u16 = 2000;
 
-/// Flags that are each master's own.
+/// Flags that differ between masters.
 const OWN: [&str; 8] =
     ["id", "listen", "peer-listen", "zk-listen", "peers", "join", "work-dir", "advertise"];
 
-/// What new masters are made of.
+/// Allocates addresses for new masters and changes the membership.
 #[derive(Debug)]
 pub(super) struct Members {
-    /// The host of all of them.
+    /// The host of all masters.
     host: String,
-    /// Ports that are given.
+    /// Ports already in use.
     taken: BTreeSet<u16>,
 }
 
@@ -48,12 +47,12 @@ impl Members {
         Ok(Self { host, taken })
     }
 
-    /// A new master beside those of the cluster, with their further flags.
+    /// Describes a new master, copying the shared flags of the existing ones.
     pub(super) fn entry(&mut self, cluster: &Cluster, id: u64) -> anyhow::Result<MasterEntry> {
         let [http, peer, zk] = self.ports()?.map(|port| self.at(port));
         let path = |name: &str| {
             let path = cluster.dir().join(name);
-            path.to_str().map(str::to_owned).context("a directory whose name is no UTF-8")
+            path.to_str().map(str::to_owned).context("the directory name is not UTF-8")
         };
         let work_dir = path(&format!("master{id}"))?;
         let join = cluster.masters().join(",");
@@ -75,7 +74,7 @@ impl Members {
         format!("{}:{port}", self.host)
     }
 
-    /// A public port that nobody has, and those that belong to it.
+    /// Finds a free public port whose peer and ZooKeeper ports are also free.
     fn ports(&mut self) -> anyhow::Result<[u16; 3]> {
         let first = self.taken.first().copied().unwrap_or_default();
         let is_free = |port: u16| {
@@ -89,14 +88,14 @@ impl Members {
         Ok(ports)
     }
 
-    /// Starts a master, which asks whoever leads to be added.
+    /// Starts a master with `--join`.
     pub(super) fn start(
         &self,
         cluster: &mut Cluster,
         workload: &Workload,
         mut entry: MasterEntry,
     ) -> anyhow::Result<()> {
-        // One of those that run now: the first ones may have gone.
+        // Join through a running master; the original ones may be gone.
         let alive = cluster
             .members()
             .find(|member| matches!(member, Member::Master(_)) && cluster.is_alive(*member));
@@ -110,7 +109,7 @@ impl Members {
         cluster.start(Member::Master(place))
     }
 
-    /// The same, and waits until it is a member.
+    /// Starts a master and waits until it is a member.
     pub(super) async fn join(
         &self,
         cluster: &mut Cluster,
@@ -127,7 +126,7 @@ impl Members {
         .await
     }
 
-    /// Asks whoever leads for a change, until it is made.
+    /// Retries a membership change on all masters until the leader accepts it.
     pub(super) async fn change(
         &self,
         workload: &Workload,
@@ -149,7 +148,7 @@ impl Members {
         .await
     }
 
-    /// Ends a master that is a member no longer, and forgets it.
+    /// Stops a removed master and deletes it from `cluster.json`.
     pub(super) async fn end(&self, cluster: &mut Cluster, id: u64) -> anyhow::Result<()> {
         let place = cluster.layout().masters.iter().position(|master| master.id == id);
         let place = place.with_context(|| format!("master {id} is not in the cluster's list"))?;
@@ -157,7 +156,7 @@ impl Members {
         cluster.remove_master(place)
     }
 
-    /// The voters, by rising number.
+    /// Returns the voters' ids in ascending order.
     pub(super) async fn voters(&self, workload: &Workload) -> anyhow::Result<Vec<u64>> {
         let members =
             wait::until("the members", DEADLINE, async || members(workload).await).await?;

@@ -1,6 +1,6 @@
-//! Drill `replace-members`: with calls in flight, three masters become five and then three others,
-//! the leader leaving last. No acknowledged call is lost, none is refused, and what the agents
-//! hold is what the new masters know. Next: `replace_members/members.rs`.
+//! Drill `replace-members`: replaces all three masters under load, growing to five and removing the
+//! leader last. No call may be lost or rejected, and the agents must match the new masters.
+//! `members.rs` performs the membership changes.
 
 mod members;
 
@@ -19,22 +19,22 @@ use crate::cluster::Member;
 use crate::cluster::process::Signal;
 use crate::drills::workload::{Ended, Progress, Workload};
 
-/// How long any state may take to come about.
+/// Timeout of each wait.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Masters before and after a round.
 const VOTERS: usize = 3;
 
-/// One change of the members.
+/// One membership change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Step {
-    /// Which round it belongs to.
+    /// The round number.
     pub round: usize,
-    /// What was changed.
+    /// Description of the change.
     pub what: String,
-    /// How long that took, in milliseconds.
+    /// Duration in milliseconds.
     pub took_ms: u128,
-    /// Number of the master that led afterwards.
+    /// Id of the leader after the change.
     pub leader: u64,
     /// Calls acknowledged meanwhile.
     pub acknowledged: usize,
@@ -42,20 +42,20 @@ pub struct Step {
     pub gap_ms: u128,
 }
 
-/// How the drill went.
+/// The drill's report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Seed of the drill's choices.
+    /// Random seed.
     pub seed: u64,
-    /// Its steps.
+    /// The membership changes, in order.
     pub steps: Vec<Step>,
     /// Calls that were acknowledged.
     pub acknowledged: usize,
     /// Calls whose outcome stayed unknown.
     pub unknown: usize,
-    /// Objects that were looked for on every master.
+    /// Objects checked on every master.
     pub checked: usize,
-    /// What did not hold.
+    /// Descriptions of invariant violations.
     pub violations: Vec<String>,
 }
 
@@ -99,17 +99,17 @@ impl fmt::Display for Report {
     }
 }
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report. The masters
-/// of the cluster are others afterwards.
+/// Runs the drill, cleans up, and returns a report with any violations. The cluster keeps its new
+/// masters.
 ///
 /// # Errors
-/// When there is no running cluster of three masters in the directory.
+/// Fails unless a cluster of three masters is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let seed = options.seed.unwrap_or_else(|| rand::rng().random());
     let mut report = Report { seed, ..Report::default() };
     let mut drill = Drill::prepare(&options, seed).await?;
     let masters = drill.cluster.layout().masters.len();
-    ensure!(masters == VOTERS, "the cluster has {masters} masters, the drill begins with {VOTERS}");
+    ensure!(masters == VOTERS, "the cluster has {masters} masters, but the drill needs {VOTERS}");
     for round in options.record.rounds(options.rounds) {
         if let Err(error) = replace_all(&mut drill, round, &mut report).await {
             report.violations.push(format!("round {round} did not end: {error:#}"));
@@ -181,7 +181,7 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
     while let Some(ended) = callers.join_next().await {
         calls.extend(ended.context("a caller panicked")??);
     }
-    // From here on only those of the cluster's list.
+    // From here on, use only the remaining masters.
     let Workload { client, agents, .. } = drill.workload.as_ref();
     let (client, agents) = (client.clone(), agents.clone());
     drill.workload = Arc::new(Workload { client, masters: drill.cluster.masters(), agents });
@@ -200,11 +200,11 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
     Ok(())
 }
 
-/// Agents find the masters that they are told: the new ones, before the old ones go.
+/// Restarts the agents with the new masters' addresses, before the old masters are removed.
 async fn tell_agents(drill: &mut Drill, masters: &[String]) -> anyhow::Result<()> {
     for place in 0..drill.cluster.layout().agents.len() {
         let member = Member::Agent(place);
-        // Ended first: a process counts by the arguments that it was started with.
+        // Stop before changing the flag, because a process is identified by its arguments.
         drill.cluster.end(&[member], &[Signal::TERM, Signal::KILL]).await?;
         drill.cluster.set_flag(member, "master", &masters.join(","));
         drill.cluster.start(member)?;
@@ -212,7 +212,7 @@ async fn tell_agents(drill: &mut Drill, masters: &[String]) -> anyhow::Result<()
     Ok(())
 }
 
-/// The steps with what became of calls in their time.
+/// Adds to each step the calls acknowledged during it and their longest gap.
 fn with_calls(steps: Vec<(Instant, Step)>, calls: &[Ended]) -> Vec<Step> {
     let accepted = calls.iter().filter(|call| call.answer.outcome == Outcome::Accepted);
     let mut accepted: Vec<Instant> = accepted.map(|call| call.answer.at).collect();

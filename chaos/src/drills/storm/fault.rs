@@ -1,5 +1,4 @@
-//! What breaks in a storm: drawn from a seed, done to processes and lines, and mended again.
-//! Next: `customer.rs`.
+//! The faults of a storm: chosen from a seed, injected into processes and links, and healed.
 
 use std::time::Duration;
 
@@ -13,30 +12,30 @@ use crate::cluster::process::Signal;
 use crate::cluster::proxy::Line;
 use crate::drills::fixture::Ground;
 
-/// Delays of a slow line, in milliseconds.
+/// Delay of a slow link, in milliseconds.
 const SLOW_MS: std::ops::Range<u64> = 10..120;
 
-/// Something that breaks.
+/// A fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// These processes die.
+    /// These processes are killed.
     Killed(Vec<Member>),
-    /// These processes stand still.
+    /// These processes are paused.
     Stopped(Vec<Member>),
-    /// These lines do something else than before.
+    /// These links are impaired.
     Lines {
-        /// For the record.
+        /// The fault's name in the report.
         what: &'static str,
-        /// Who is cut off.
+        /// The isolated ends.
         on: Vec<End>,
-        /// The lines, each seen from its first end.
+        /// The links, each with its state as seen from its first end.
         lines: Vec<(End, End, Line)>,
     },
-    /// What is sent to this address of a process is dropped, packet by packet.
+    /// All packets to this address of a process are dropped.
     Deaf(Member, String),
 }
 
-/// What there is to break.
+/// The possible targets of a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct View {
     /// The master that leads, or any.
@@ -83,7 +82,7 @@ impl Weather {
         })
     }
 
-    /// The next fault, and how long it lasts.
+    /// Chooses the next fault and its duration.
     pub(super) fn draw(self, rng: &mut impl Rng, view: &View) -> (Fault, Duration) {
         let fault = match self {
             Self::Kills => Fault::Killed(one_of(&view.masters, rng)),
@@ -127,8 +126,8 @@ fn processes(rng: &mut impl Rng, view: &View) -> Fault {
     }
 }
 
-/// Ends that hear each other badly or not at all: one alone, two halves, two halves with one that
-/// hears both, or a slow one.
+/// Chooses a network fault: one isolated end, two halves, two halves bridged by the leader, or a
+/// slow end.
 fn lines(rng: &mut impl Rng, view: &View) -> Fault {
     let mut ends = view.everyone();
     ends.shuffle(rng);
@@ -142,13 +141,13 @@ fn lines(rng: &mut impl Rng, view: &View) -> Fault {
     let (what, line) = match shape {
         4 => ("slow", Line::Slow(Duration::from_millis(rng.random_range(SLOW_MS)))),
         _ => *[
-            ("silent", Line::Cut),
+            ("partitioned", Line::Cut),
             ("cut off", Line::Broken),
-            ("unheard", Line::CalledOnly),
-            ("deaf", Line::CallerOnly),
+            ("outbound blocked", Line::CalledOnly),
+            ("inbound blocked", Line::CallerOnly),
         ]
         .choose(rng)
-        .unwrap_or(&("silent", Line::Cut)),
+        .unwrap_or(&("partitioned", Line::Cut)),
     };
     let others: Vec<End> = ends.into_iter().filter(|end| !few.contains(end)).collect();
     let is_between = |end: &End| Some(*end) == between;
@@ -161,7 +160,7 @@ fn lines(rng: &mut impl Rng, view: &View) -> Fault {
 }
 
 impl Fault {
-    /// Breaks it.
+    /// Injects the fault.
     pub(super) fn strike(&self, ground: &Ground, web: Option<&Web>) -> anyhow::Result<()> {
         let signal = |members: &[Member], signal: Signal| {
             members.iter().try_for_each(|member| ground.cluster.signal(*member, signal))
@@ -185,7 +184,7 @@ impl Fault {
         }
     }
 
-    /// Mends it, but for the dead, which it names.
+    /// Heals the fault. Killed processes are returned for the caller to restart.
     pub(super) fn mend(&self, ground: &Ground, web: Option<&Web>) -> anyhow::Result<Vec<Member>> {
         match self {
             Self::Killed(members) => return Ok(members.clone()),

@@ -1,5 +1,5 @@
-//! What every list must say once everything is in order, how metrics must follow, and what logs
-//! must not say.
+//! The checks after each round of a storm: all lists agree, metrics match them, counters never
+//! decrease, and no process logged an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -13,10 +13,10 @@ use crate::cluster::{Cluster, Member};
 use crate::drills::fixture::Ground;
 use crate::report::record::invariant::Invariant;
 
-/// Reserved amounts in thousandths, by agent and whatever tells two reservations apart.
+/// Reserved amounts in thousandths, by agent and reservation identity.
 type Holdings = BTreeMap<(String, String), i64>;
 
-/// What was seen of processes in earlier rounds.
+/// Log offsets and counter values from earlier rounds.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     /// Bytes of each log that were read.
@@ -25,7 +25,7 @@ pub(super) struct Memory {
     counters: BTreeMap<(u32, String), f64>,
 }
 
-/// Every list of reservations against the first.
+/// Compares every list of reservations, and the metrics, with `/slaves`.
 pub(super) async fn compare(ground: &Ground) -> anyhow::Result<Vec<String>> {
     let client = &ground.workload.client;
     let leader = ground.leader_address().await?;
@@ -74,7 +74,7 @@ pub(super) async fn compare(ground: &Ground) -> anyhow::Result<Vec<String>> {
     ] {
         let found = metrics.get(name).map(|value| observe::thousandths(*value)).transpose()?;
         if found.unwrap_or_default() != wanted {
-            wrong.push(format!("{name} is {found:?}, and the lists say {wanted} (thousandths)"));
+            wrong.push(format!("{name} is {found:?}, but the lists give {wanted} (thousandths)"));
         }
     }
     ground.record.checked(Invariant::MetricsAgree, 4, &wrong);
@@ -131,14 +131,14 @@ fn samples(text: &str) -> BTreeMap<String, f64> {
     lines.filter_map(parse).collect()
 }
 
-/// Names of what the text declares as counters.
+/// Returns the names of the metrics that are declared as counters.
 fn counters(text: &str) -> BTreeSet<&str> {
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     types.filter_map(|declared| declared.strip_suffix(" counter")).collect()
 }
 
 impl Memory {
-    /// Everything that was logged up to now is of no interest.
+    /// Starts at the current end of each log.
     pub(super) fn begin(cluster: &Cluster) -> Self {
         let mut memory = Self::default();
         for member in cluster.members() {
@@ -149,7 +149,7 @@ impl Memory {
         memory
     }
 
-    /// Counters that fell though their process ran on, and errors that were logged.
+    /// Reports counters that decreased within one process, and newly logged errors.
     pub(super) async fn look(&mut self, ground: &Ground) -> anyhow::Result<Vec<String>> {
         let mut violations = self.fallen(ground).await?;
         violations.extend(self.errors(ground)?);

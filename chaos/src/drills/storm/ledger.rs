@@ -1,7 +1,6 @@
-//! The accounts of a storm, with every call on them, and what must come out: answers that fit one
-//! order, a bank that loses nothing, and the same on the agents and their disks. Accounts rest
-//! every other round: by then a call that nobody knows the end of has taken effect, or never will.
-//! Next: `lists.rs`.
+//! The accounts of a storm and their call histories. It checks linearizability, that transfers
+//! conserve the bank's total, and that agents and disks match the leader. Each account is idle
+//! every other round, so that calls with unknown outcome settle before it is used again.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -26,24 +25,24 @@ use crate::drills::cleanup::sweep;
 use crate::drills::fixture::Ground;
 use crate::report::record::invariant::Invariant;
 
-/// Accounts on each agent, beside the bank's, that are used in the same rounds.
+/// Accounts per agent and shift, in addition to the bank account.
 const ACCOUNTS: usize = 4;
 
-/// What each account of the bank begins with, in thousandths of a MB.
+/// Initial balance of each bank account, in thousandths of a MB.
 const BANK_MILLI: i64 = 400_000;
 
-/// How long a customer waits for an answer.
+/// Timeout of a worker's call.
 const CALL_TIME: Duration = Duration::from_secs(3);
 
 struct Kept {
     place: Place,
     /// Accounts of one shift are used in every other round.
     shift: usize,
-    /// What it held when its round began.
+    /// The state at the start of its active round.
     held: Account,
-    /// What it was seen to hold last, once everything was in order.
+    /// The state observed after the last recovery.
     seen: Account,
-    /// Its calls since then.
+    /// The calls since the start of its active round.
     calls: Vec<Entry<Call>>,
 }
 
@@ -56,7 +55,7 @@ pub(super) struct Books {
 }
 
 impl Books {
-    /// Empty accounts on every agent, for a run of so long.
+    /// Creates empty accounts on every agent, for a run of duration `time`.
     pub(super) fn open(ground: &Ground, time: Duration) -> Self {
         let prefix = format!("x{}", ground.run);
         let mut kept = Vec::new();
@@ -74,7 +73,7 @@ impl Books {
         Self { kept, prefix, keys, epoch: Instant::now() }
     }
 
-    /// Gives the bank what it moves about.
+    /// Reserves the initial balance of each bank account.
     pub(super) async fn fill_bank(&mut self, ground: &Ground) -> anyhow::Result<()> {
         let mut target = ground.leader_address().await?;
         for kept in self.kept.iter_mut().filter(|kept| kept.place.is_bank) {
@@ -91,7 +90,7 @@ impl Books {
         Ok(())
     }
 
-    /// What the customers of a round share.
+    /// Builds the state that a round's workers share.
     pub(super) fn town(&self, ground: &Ground, round: usize) -> anyhow::Result<Arc<Town>> {
         let of_shift = || self.kept.iter().filter(|kept| kept.shift == round % 2);
         let agents = ground.cluster.layout().agents.iter().map(|agent| agent.http.clone());
@@ -110,7 +109,7 @@ impl Books {
         }))
     }
 
-    /// Checks all that customers were told in a round, once everything is in order again.
+    /// Checks all of a round's responses, after the cluster has recovered.
     pub(super) async fn judge(
         &mut self,
         ground: &Ground,
@@ -137,7 +136,7 @@ impl Books {
                 ended: Some(now),
             });
             let has_rested = kept.shift != round % 2;
-            // What is as it was is explained already.
+            // An idle account that has not changed was already checked.
             if !has_rested || found != kept.seen {
                 let (held, calls) = (kept.held.clone(), kept.calls.clone());
                 let search = move || (linearizability::explain(&held, &calls), calls);
@@ -161,7 +160,7 @@ impl Books {
             if let Verdict::Impossible(text) = verdict {
                 impossible.push(format!("{label}: {text}; all calls: {}", path.display()));
             } else {
-                tracing::warn!("no order was found, and not all were tried: {}", path.display());
+                tracing::warn!("the linearizability search hit its limit: {}", path.display());
                 undecided += 1;
             }
         }
@@ -171,7 +170,7 @@ impl Books {
         Ok(violations)
     }
 
-    /// The bank's disk is moved about, and never more or less.
+    /// Checks that every read shows the same total across the bank accounts.
     fn check_bank(&self, ground: &Ground, round: usize, done: &[Done]) -> Vec<String> {
         let of_shift = self.kept.iter().filter(|kept| kept.shift == round % 2);
         let is_bank: Vec<bool> = of_shift.map(|kept| kept.place.is_bank).collect();
@@ -197,7 +196,7 @@ impl Books {
         violations
     }
 
-    /// What every account holds at the leader, and whether agents and disks say the same.
+    /// Reads every account from the leader, and compares it with the agents and their disks.
     async fn look(&self, ground: &Ground) -> anyhow::Result<(Vec<Account>, Vec<String>)> {
         let client = &ground.workload.client;
         let leader = ground.leader_address().await?;
@@ -245,7 +244,7 @@ async fn read(client: &Client, address: &str) -> anyhow::Result<Value> {
     client.get(address, "/slaves").await.map_err(|error| anyhow::anyhow!("{error}"))
 }
 
-/// The calls of an account in words, in the order in which they were sent.
+/// Formats an account's calls in the order in which they were sent.
 fn listing(calls: &[Entry<Call>]) -> String {
     let mut calls: Vec<&Entry<Call>> = calls.iter().collect();
     calls.sort_by_key(|entry| entry.begun);

@@ -1,9 +1,13 @@
-//! Drill `storm`: whatever can break breaks, one thing after the other and at the same time, while
-//! many customers move disk about. Every answer they got must fit one order of their calls, and
-//! once nothing is broken everything must be in order again by itself. `partitions`,
-//! `kill-storm` and `leader-hunt` are the same with one kind of fault. Next: `storm/fault.rs` (what
-//! breaks), `customer.rs` (who calls), `wire.rs` (the calls), `books.rs` (what must come out),
-//! `lists.rs` (what every list must say).
+//! Drill `storm`: injects random, overlapping faults while many workers operate on shared accounts
+//! of disk. All responses must be linearizable, and the cluster must recover by itself when the
+//! faults end. `partitions`, `kill-storm` and `leader-hunt` run the same workload with one kind of
+//! fault.
+//!
+//! - `fault.rs`: chooses, injects and heals faults
+//! - `worker.rs`: the concurrent clients
+//! - `requests.rs`: their API calls
+//! - `ledger.rs`: the accounts and their checks
+//! - `final_checks.rs`: checks of lists, metrics and logs
 
 mod fault;
 mod final_checks;
@@ -36,58 +40,58 @@ use crate::report::record::invariant::Invariant;
 /// Slots on each agent, with volumes that outlive many rounds.
 const SLOTS: usize = 3;
 
-/// Most steps of a slot in a round.
+/// Maximum steps per slot and round.
 const STEPS_MAX: usize = 2;
 
-/// Customers, each with a connection of its own.
+/// Number of workers, each with its own connection.
 const CUSTOMERS: usize = 24;
 
-/// How long things break in a round, at most.
+/// Maximum duration of a round's fault phase.
 const ROUND_TIME: Duration = Duration::from_secs(15);
 
-/// What breaks.
+/// The kinds of faults to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Weather {
-    /// Anything.
+    /// All kinds.
     Storm,
-    /// Lines between processes, for longer times.
+    /// Long network partitions.
     Partitions,
-    /// A master every two seconds.
+    /// Kills a master every two seconds.
     Kills,
-    /// Each leader as soon as the one before it is back.
+    /// Kills each leader as soon as the previous one has restarted.
     Hunt,
 }
 
-/// What to drill.
+/// The drill's options.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Directory of a running `holdfast dev` cluster.
     pub dir: PathBuf,
-    /// How long.
+    /// Duration of the drill.
     pub time: Duration,
-    /// Seed of the drill's choices; drawn when not given.
+    /// Random seed; chosen randomly if `None`.
     pub seed: Option<u64>,
-    /// What breaks.
+    /// The kinds of faults to inject.
     pub weather: Weather,
-    /// Where it is noted.
+    /// Receives responses, faults and check results.
     pub record: Record,
 }
 
-/// What the drill has beside the ground.
+/// The drill's state in addition to the fixture.
 struct Storm {
     weather: Weather,
-    /// How long things break in a round.
+    /// Duration of a round's fault phase.
     round_time: Duration,
-    /// None where this machine gives none.
+    /// `None` if the drill runs without a virtual network.
     web: Option<Web>,
     books: Books,
     memory: Memory,
 }
 
-/// Runs the drill, removes what it made, and reports. Violations are in the report.
+/// Runs the drill, cleans up, and returns a report with any violations.
 ///
 /// # Errors
-/// When there is no running cluster in the directory.
+/// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let until = Instant::now() + options.time;
     let own = fixture::Options {
@@ -107,7 +111,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         books: Books::open(&ground, options.time),
         memory: Memory::begin(&ground.cluster),
     };
-    // Behind a proxy nobody is found dead at once.
+    // A proxy would hide the immediate connection failure that follows a kill.
     if options.weather != Weather::Hunt {
         storm.web = links::lay(&mut ground).await?;
     }
@@ -126,7 +130,7 @@ async fn one(ground: &mut Ground, storm: &mut Storm, round: usize) -> anyhow::Re
     let customers = settle_in(ground, &town);
     town.announce(Hours::Open);
     let faults = storm.break_things(ground, &town).await;
-    // Also when that went wrong: whoever cleans up needs whole lines.
+    // Heal even after an error, because the cleanup needs a working network.
     storm.web.as_ref().map_or(Ok(()), Web::heal)?;
     town.announce(Hours::Closed);
     let done = leave(customers).await?;
@@ -157,21 +161,21 @@ fn settle_in(ground: &mut Ground, town: &Arc<Town>) -> JoinSet<Vec<Done>> {
 async fn leave(mut customers: JoinSet<Vec<Done>>) -> anyhow::Result<Vec<Done>> {
     let mut done = Vec::new();
     while let Some(left) = customers.join_next().await {
-        done.extend(left.context("a customer panicked")?);
+        done.extend(left.context("a worker panicked")?);
     }
     Ok(done)
 }
 
 impl Storm {
-    /// Breaks one thing after the other for the time of a round, and mends all; gives how many.
+    /// Injects and heals faults for the duration of a round; returns their number.
     async fn break_things(&self, ground: &mut Ground, town: &Town) -> anyhow::Result<usize> {
         let end = Instant::now() + self.round_time;
         let mut count = 0;
         while Instant::now() < end && ground.record.goes_on() {
-            // The calm is one in which somebody leads.
+            // Start the quiet period only once there is a leader.
             ground.leader().await?;
             if self.weather == Weather::Hunt {
-                // Calls that meet no kill only make the next start longer.
+                // Pause the load, since calls between kills only lengthen the next restart.
                 town.announce(Hours::Break);
                 ground.masters_ready().await?;
                 town.announce(Hours::Open);
@@ -205,23 +209,23 @@ impl Storm {
         let strange: Vec<String> = dead
             .iter()
             .filter(|member| !killed.contains(member))
-            .map(|member| format!("{} has ended by itself", ground.cluster.name(*member)))
+            .map(|member| format!("{} exited unexpectedly", ground.cluster.name(*member)))
             .collect();
         let all = ground.cluster.members().count();
         ground.record.checked(Invariant::NobodyEnds, all, &strange);
         anyhow::ensure!(strange.is_empty(), "{}", strange.join("; "));
         let lost = killed.iter().filter(|member| matches!(member, Member::Master(_))).count();
         if lost * 2 < ground.workload.masters.len() {
-            // The others must do without the dead.
+            // A majority is alive, so it must elect a leader before the others restart.
             let led = ground.leader().await;
             let missing = led.as_ref().err().map(|error| format!("{error:#}"));
             ground.record.checked(Invariant::Heals, 1, missing.as_slice());
-            led.context("a majority lives")?;
+            led.context("no leader although a majority is running")?;
         }
         ground.start_dead()
     }
 
-    /// Starts every process anew where it was.
+    /// Removes the accounts and restarts every process in the host's network.
     async fn end(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
         self.books.close(ground).await?;
         links::take_up(ground, self.web.take()).await

@@ -1,5 +1,4 @@
-//! Moves on accounts as calls of the public API, and what an answer says of accounts.
-//! Next: `books.rs`.
+//! Translates account operations into API calls, and API responses into account states.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +10,11 @@ use crate::check::account::{Account, Move};
 use crate::client::observe;
 use crate::drills::workload::{Workload, decimal};
 
-/// Path of a single operator call, and of many operations that are done together.
+/// Paths of a single operator call and of a transaction.
 const ONE: &str = "/api/v1";
 const MANY: &str = "/api/v1/transaction";
 
-/// The call that makes all `moves`: a single one as Mesos has it, several as a transaction.
+/// Builds the call for `moves`: a Mesos call for one operation, a transaction for several.
 pub(super) fn call(
     workload: &Workload,
     accounts: &[Place],
@@ -40,7 +39,7 @@ pub(super) fn call(
     (MANY, json!({"operations": each.collect::<Vec<Value>>()}))
 }
 
-/// Type of the operator call, type of the operation, and what is in either.
+/// Returns the operator call type, the operation type and their shared body.
 fn operation(workload: &Workload, label: &str, by: Move) -> (&'static str, &'static str, Value) {
     let plain = |milli| workload.reserved("disk", milli, label);
     let volume = |number: u8, milli| workload.volume(label, &volume_id(label, number), milli);
@@ -73,7 +72,7 @@ fn volume_id(label: &str, number: u8) -> String {
     format!("{label}-{number}")
 }
 
-/// What `/slaves` says of each account.
+/// Parses the state of each account from `/slaves`.
 pub(super) fn read(
     slaves: &Value,
     agents: &[String],
@@ -90,7 +89,7 @@ pub(super) fn read(
     accounts.iter().map(held).collect()
 }
 
-/// What is held under a label.
+/// Converts the resources under a label into an account state.
 pub(super) fn account(group: Option<&observe::Group>, label: &str) -> anyhow::Result<Account> {
     let Some(group) = group else { return Ok(Account::default()) };
     let mut volumes = BTreeMap::new();

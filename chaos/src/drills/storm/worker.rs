@@ -1,6 +1,5 @@
-//! A customer: one call at a time on one of the town's accounts, or a transfer between two agents,
-//! or a look at all of them, for as long as the town is open. Remembers what each call came to.
-//! Next: `wire.rs`.
+//! A storm worker: a closed-loop client that writes to one account, transfers between two agents,
+//! or reads all accounts. It records every call for the linearizability checker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -19,33 +18,33 @@ use crate::drills::workload::Workload;
 use crate::report::record::Record;
 use crate::report::record::invariant::Invariant;
 
-/// Steps between amounts, in thousandths of a MB.
+/// Granularity of amounts, in thousandths of a MB.
 const UNIT_MILLI: i64 = 250;
 
-/// Disk from which on an account is rather emptied than filled.
+/// Balance above which a worker stops adding to an account.
 const RICH_MILLI: i64 = 24_000;
 
 /// Volumes of an account.
 const VOLUMES: u8 = 2;
 
-/// Pause of a customer whom nobody serves.
+/// Delay before trying the next master.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Refusals that say nothing of what is held: the agent is unreachable, or the table of keys or a
-/// disk is full.
+/// Rejections that are independent of an account's state: the agent is unreachable, or the key
+/// table or a disk is full.
 const NO_AGENT: &str = "No agent found with specified ID";
 const TOO_MANY_KEYS: u16 = 429;
 const DISK_FULL: u16 = 507;
 
-/// Keys of a run, and more for each of its seconds. Masters keep 20,000 of one principal for an
-/// hour, and that has to do for all storms of a campaign and the drills after them.
+/// The idempotency key budget per run and per second. Masters keep 20,000 keys per principal for an
+/// hour, which must last for all drills of a campaign.
 const KEYS_A_RUN: f64 = 2_000.0;
 const KEYS_A_SECOND: f64 = 2.0;
 
-/// The keys of a run, which last until its end.
+/// A rate limiter that spreads the key budget over a run.
 #[derive(Debug)]
 pub(super) struct Keys {
-    /// Time after which there is one more.
+    /// Interval at which another key becomes available.
     interval: Duration,
     used: AtomicU32,
 }
@@ -56,17 +55,17 @@ impl Keys {
         Self { interval: time.div_f64(keys), used: AtomicU32::new(0) }
     }
 
-    /// Takes one, if there is one by now.
+    /// Takes a key if one is available.
     fn take(&self, now: Duration) -> bool {
         let next = |used| (self.interval * used <= now).then_some(used + 1);
         self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 }
 
-/// Where an account is.
+/// The location of an account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Place {
-    /// Place of the agent in the cluster's list.
+    /// Index of the agent.
     pub(super) agent: usize,
     /// Label of its reservations.
     pub(super) label: String,
@@ -74,38 +73,38 @@ pub(super) struct Place {
     pub(super) is_bank: bool,
 }
 
-/// What customers do after the call that they are at.
+/// The instruction that workers follow after their current call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hours {
-    /// They make the next one.
+    /// Continue.
     Open,
-    /// They wait.
+    /// Wait.
     Break,
-    /// They leave.
+    /// Exit.
     Closed,
 }
 
-/// What the customers of a round share.
+/// The state that a round's workers share.
 #[derive(Debug)]
 pub(super) struct Town {
     pub(super) client: Client,
     pub(super) workload: Arc<Workload>,
-    /// Addresses on which the agents are known.
+    /// The agents' addresses.
     pub(super) agents: Vec<String>,
     pub(super) accounts: Vec<Place>,
-    /// Begin of all their labels.
+    /// Prefix of the accounts' labels.
     pub(super) prefix: String,
-    /// What the accounts hold, as far as somebody saw; only to ask for what is likely possible.
+    /// The last known account states; used only to choose operations that are likely to be valid.
     pub(super) rumours: Mutex<Vec<Account>>,
     pub(super) keys: Arc<Keys>,
     pub(super) record: Record,
     pub(super) epoch: Instant,
     pub(super) hours: watch::Sender<Hours>,
-    /// What a customer found wrong by itself.
+    /// Violations that workers detected directly.
     pub(super) complaints: Mutex<Vec<String>>,
 }
 
-/// One call, and what it came to on each account that it touched.
+/// One call, with its result on each account that it touched.
 #[derive(Debug, Clone)]
 pub(super) struct Done {
     pub(super) calls: Vec<(usize, Call)>,
@@ -126,7 +125,7 @@ impl Town {
         *self.hours.borrow() == Hours::Closed
     }
 
-    /// Waits for the end of a break.
+    /// Waits while the workers are paused; returns whether to continue.
     async fn is_open(&self) -> bool {
         let mut hours = self.hours.subscribe();
         hours.wait_for(|it| *it != Hours::Break).await.is_ok_and(|it| *it == Hours::Open)
@@ -136,12 +135,12 @@ impl Town {
         self.epoch.elapsed()
     }
 
-    /// A call to one that is away would only be one more that nobody knows the end of.
+    /// Checks that a master responds, since a call to a dead one only adds an unknown outcome.
     async fn answers(&self, master: &str) -> bool {
         self.client.text(master, "/health").await.is_ok()
     }
 
-    /// A key that nobody used, if there are any left.
+    /// Returns a fresh idempotency key for one call in 16, within the budget.
     fn key(&self, rng: &mut StdRng) -> Option<String> {
         (rng.random_ratio(1, 16) && self.keys.take(self.now()))
             .then(|| format!("{}{:x}", self.prefix, rng.random::<u64>()))
@@ -156,7 +155,7 @@ pub(super) struct Customer {
     receipt: Option<Receipt>,
 }
 
-/// A call under a key with its answer, for the next leader to confirm.
+/// A keyed call and its response, kept to replay on the next leader.
 struct Receipt {
     master: String,
     path: &'static str,
@@ -165,7 +164,7 @@ struct Receipt {
     reply: Reply,
 }
 
-/// What to ask for: moves on accounts, all together.
+/// Operations on accounts, to be executed atomically.
 type Wish = Vec<(usize, Vec<Move>)>;
 
 impl Customer {
@@ -188,13 +187,13 @@ impl Customer {
         self.done
     }
 
-    /// Reads what all accounts hold, in one call.
+    /// Reads all accounts in one call.
     async fn look(&mut self) {
         let begun = self.town.now();
         let found = self.town.client.get(&self.target, "/slaves").await;
         let ended = Some(self.town.now());
         let Ok(slaves) = found else {
-            // Not the leader, or nobody.
+            // This master is down or not the leader.
             return self.go_elsewhere(None).await;
         };
         let Town { accounts, agents, prefix, .. } = self.town.as_ref();
@@ -237,7 +236,7 @@ impl Customer {
         vec![(account, moves)]
     }
 
-    /// Asks until the answer is known, or certainly not.
+    /// Sends a write, retrying while that is safe, and records its result.
     async fn ask(&mut self, wish: Wish) {
         let (path, body) = requests::call(&self.town.workload, &self.town.accounts, &wish);
         let key = self.town.key(&mut self.rng);
@@ -282,7 +281,7 @@ impl Customer {
         }
     }
 
-    /// Who has just answered is shown the last receipt of another master, and now and then its own.
+    /// Replays the last keyed call if the master has changed, and sometimes the new one.
     async fn compare_receipts(&mut self, new: Option<Receipt>) {
         if let Some(old) = self.receipt.take_if(|old| old.master != self.target) {
             self.ask_again(&old).await;
@@ -295,7 +294,7 @@ impl Customer {
         }
     }
 
-    /// The same call under the same key must be answered the same.
+    /// Checks that a replayed call gets the same response.
     async fn ask_again(&self, receipt: &Receipt) {
         let Receipt { path, key, body, reply: first, .. } = receipt;
         let again = self.town.client.ask(&self.target, path, Some(key), body).await;
@@ -322,7 +321,7 @@ impl Customer {
                 }
             }
         }
-        // A refusal is about the one account that can stand in the way of what was asked for.
+        // Record a rejection only for the account whose state can have caused it.
         let calls = wish
             .iter()
             .filter(|(_, moves)| told != Told::Refused || can_hinder(moves))
@@ -331,7 +330,7 @@ impl Customer {
         self.done.push(Done { calls, begun, ended });
     }
 
-    /// Goes on at the leader, or at the next master that answers anything.
+    /// Switches to the leader, or to the next master that responds.
     async fn go_elsewhere(&mut self, leader: Option<String>) {
         if let Some(leader) = leader
             && self.town.answers(&leader).await
@@ -349,7 +348,7 @@ impl Customer {
     }
 }
 
-/// Whether what an account holds can make these moves impossible: there is always more to reserve.
+/// Returns whether an account's state can invalidate these operations; RESERVE always fits.
 fn can_hinder(moves: &[Move]) -> bool {
     moves.iter().any(|by| !matches!(by, Move::Reserve(_)))
 }
@@ -358,7 +357,7 @@ fn says_nothing(status: u16, text: &str) -> bool {
     matches!(status, TOO_MANY_KEYS | DISK_FULL) || text.contains(NO_AGENT)
 }
 
-/// A move that is possible if `held` is true.
+/// Chooses an operation that is valid in the state `held`.
 fn likely(held: &Account, rng: &mut StdRng) -> Move {
     let amount = |rng: &mut StdRng, most: i64| {
         UNIT_MILLI * rng.random_range(1..=(most / UNIT_MILLI).clamp(1, 16))

@@ -1,6 +1,9 @@
-//! The report of a run as one HTML file that needs no other: the verdict, a picture of what broke
-//! and how the cluster served meanwhile, how often each invariant was checked, and how to run it
-//! again. Next: `page/timeline.rs` (the picture), `page/tables.rs`, `style.css`.
+//! Renders a run as a self-contained HTML file: the verdict, a timeline of faults and throughput,
+//! the check count of each invariant, and the commands to reproduce it.
+//!
+//! - `timeline.rs`: the SVG timeline
+//! - `tables.rs`: totals and tables
+//! - `style.css`: the inlined style sheet
 
 mod tables;
 mod timeline;
@@ -10,46 +13,46 @@ use std::time::{Duration, SystemTime};
 
 use crate::report::record::{Notes, Span};
 
-/// Everything that a report tells.
+/// The data of a report.
 #[derive(Debug, Clone)]
 pub struct Run {
-    /// The command that was given.
+    /// The command line of the run.
     pub command: String,
-    /// When it began.
+    /// Start time.
     pub begun: SystemTime,
-    /// How long it was.
+    /// Total duration.
     pub took: Duration,
     /// Names of all processes, masters first.
     pub members: Vec<String>,
     /// The drills that ran, in their order.
     pub parts: Vec<Part>,
-    /// What was noted meanwhile.
+    /// The recorded responses, faults and checks.
     pub notes: Notes,
 }
 
 /// One drill of a run.
 #[derive(Debug, Clone)]
 pub struct Part {
-    /// Its name.
+    /// The drill's name.
     pub name: &'static str,
-    /// What it breaks.
+    /// Description of the injected fault.
     pub breaks: &'static str,
-    /// When it was.
+    /// Start and end within the run.
     pub span: Span,
-    /// How many rounds it came to.
+    /// Number of completed rounds.
     pub rounds: usize,
-    /// Operations whose answers were checked.
+    /// Number of operations whose responses were checked.
     pub operations: usize,
-    /// What did not hold.
+    /// Descriptions of invariant violations.
     pub violations: Vec<String>,
-    /// What could not be tried, and why.
+    /// Parts that were skipped, with the reasons.
     pub skipped: Vec<String>,
-    /// The command that runs it again with the same choices.
+    /// The command that repeats the drill with the same seed.
     pub again: String,
 }
 
 impl Run {
-    /// Everything that did not hold: what the drills found, and what was seen beside them.
+    /// Returns the drills' violations, and those that only the monitor recorded.
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
         let mut all: Vec<String> = Vec::new();
@@ -63,13 +66,13 @@ impl Run {
         all
     }
 
-    /// Operations whose answers were checked.
+    /// Returns the number of operations whose responses were checked.
     #[must_use]
     pub fn operations(&self) -> usize {
         self.parts.iter().map(|part| part.operations).sum()
     }
 
-    /// The report.
+    /// Renders the HTML page.
     #[must_use]
     pub fn page(&self) -> String {
         let mut page = String::new();
@@ -90,14 +93,14 @@ impl Run {
              <meta name=\"viewport\" content=\"width=device-width\">\n\
              <title>{verdict} · Holdfast drills</title>\n<style>\n{}</style>\n\
              <header class=\"{class}\"><p class=\"kind\">Holdfast drills</p><h1>{verdict}</h1>\
-             <p>{} operations were checked in {} while {} things broke.</p></header>\n<main>\n",
+             <p>{} operations were checked in {} with {} injected faults.</p></header>\n<main>\n",
             include_str!("style.css"),
             grouped(self.operations()),
             spoken(self.took),
             grouped(self.notes.faults.len()),
         )?;
         if !violations.is_empty() {
-            page.push_str("<section class=\"wrong\"><h2>What did not hold</h2><ol>\n");
+            page.push_str("<section class=\"wrong\"><h2>Violations</h2><ol>\n");
             for violation in &violations {
                 writeln!(page, "<li>{}</li>", Text(violation))?;
             }
@@ -117,7 +120,7 @@ impl Run {
     }
 }
 
-/// Text between tags.
+/// Displays text with HTML escaping.
 struct Text<'a>(&'a str);
 
 impl fmt::Display for Text<'_> {
@@ -135,7 +138,7 @@ impl fmt::Display for Text<'_> {
     }
 }
 
-/// `1234567` as `1,234,567`.
+/// Formats `1234567` as `1,234,567`.
 pub(crate) fn grouped(count: usize) -> String {
     let digits = count.to_string();
     let mut text = String::new();
@@ -148,7 +151,7 @@ pub(crate) fn grouped(count: usize) -> String {
     text
 }
 
-/// A time as a reader says it: `38 ms`, `4.2 s`, `12 min`.
+/// Formats a duration as `38 ms`, `4.2 s` or `12 min 5 s`.
 pub(crate) fn spoken(time: Duration) -> String {
     match time.as_secs() {
         0 => format!("{} ms", time.as_millis()),

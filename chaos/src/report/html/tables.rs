@@ -1,4 +1,4 @@
-//! The figures and tables of a report. Next: `style.css`.
+//! The totals and tables of the HTML report.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -18,12 +18,9 @@ pub(super) fn figures(page: &mut String, run: &Run) -> fmt::Result {
         ("acknowledged", number(answers.accepted)),
         ("read", number(answers.read)),
         ("refused", number(answers.refused)),
-        ("without an answer", number(answers.unknown)),
+        ("unknown outcome", number(answers.unknown)),
         ("terms", grouped(run.notes.leads.len())),
-        (
-            "median time nobody was served",
-            gaps.get(gaps.len() / 2).map_or("none".to_owned(), |gap| spoken(*gap)),
-        ),
+        ("median outage", gaps.get(gaps.len() / 2).map_or("none".to_owned(), |gap| spoken(*gap))),
     ];
     page.push_str("<section class=\"figures\">");
     for (name, value) in all {
@@ -35,14 +32,14 @@ pub(super) fn figures(page: &mut String, run: &Run) -> fmt::Result {
 
 pub(super) fn invariants(page: &mut String, notes: &Notes) -> fmt::Result {
     page.push_str(
-        "<section><h2>What was checked</h2><table>\n<tr><th>What must hold</th>\
+        "<section><h2>Invariants</h2><table>\n<tr><th>Invariant</th>\
          <th class=\"number\">Checked</th><th></th></tr>\n",
     );
     for invariant in Invariant::ALL {
         let checks = notes.checks.get(&invariant).cloned().unwrap_or_default();
         let count = grouped(usize::try_from(checks.count).unwrap_or(usize::MAX));
         let (class, verdict) = match (checks.count, checks.violated) {
-            (0, 0) => ("idle", "not met".to_owned()),
+            (0, 0) => ("idle", "not exercised".to_owned()),
             (_, 0) => ("held", "held".to_owned()),
             (_, violated) => ("broken", format!("violated {violated} ×")),
         };
@@ -58,7 +55,7 @@ pub(super) fn invariants(page: &mut String, notes: &Notes) -> fmt::Result {
     Ok(())
 }
 
-/// What broke, by kind, with what clients felt of it.
+/// Writes the faults by kind, with the outages that overlapped them.
 pub(super) fn faults(page: &mut String, notes: &Notes) -> fmt::Result {
     let mut kinds: BTreeMap<(&str, &str), Vec<&Fault>> = BTreeMap::new();
     for fault in &notes.faults {
@@ -73,10 +70,10 @@ pub(super) fn faults(page: &mut String, notes: &Notes) -> fmt::Result {
         return Ok(());
     }
     page.push_str(
-        "<section><h2>What broke</h2><p class=\"about\">Times in which nobody was served are \
-         counted with everything that was broken when they began.</p><table>\n<tr><th></th>\
-         <th class=\"number\">How often</th><th class=\"number\">Median length</th>\
-         <th class=\"number\">Nobody served: median</th><th class=\"number\">longest</th></tr>\n",
+        "<section><h2>Faults</h2><p class=\"about\">An outage is counted for every fault that \
+         overlapped it.</p><table>\n<tr><th></th>\
+         <th class=\"number\">Count</th><th class=\"number\">Median length</th>\
+         <th class=\"number\">Median outage</th><th class=\"number\">Longest outage</th></tr>\n",
     );
     for ((who, what), faults) in kinds {
         let mut lengths: Vec<Duration> = faults.iter().map(|fault| fault.span.length()).collect();
@@ -109,9 +106,9 @@ pub(super) fn faults(page: &mut String, notes: &Notes) -> fmt::Result {
 
 pub(super) fn parts(page: &mut String, parts: &[Part]) -> fmt::Result {
     page.push_str(
-        "<section><h2>Drills</h2><p class=\"about\">The command below each one runs it again with \
-         the same choices.</p><table>\n<tr><th></th><th class=\"number\">Rounds</th>\
-         <th class=\"number\">Operations</th><th class=\"number\">Took</th><th></th></tr>\n",
+        "<section><h2>Drills</h2><p class=\"about\">The command below each one repeats it with \
+         the same seed.</p><table>\n<tr><th></th><th class=\"number\">Rounds</th>\
+         <th class=\"number\">Operations</th><th class=\"number\">Duration</th><th></th></tr>\n",
     );
     for part in parts {
         let (class, verdict) = match part.violations.len() {
@@ -127,7 +124,7 @@ pub(super) fn parts(page: &mut String, parts: &[Part]) -> fmt::Result {
             Text(&part.again)
         )?;
         for skipped in &part.skipped {
-            write!(page, "<small>Not tried: {}</small>", Text(skipped))?;
+            write!(page, "<small>Skipped: {}</small>", Text(skipped))?;
         }
         writeln!(
             page,

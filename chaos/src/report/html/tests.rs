@@ -1,4 +1,4 @@
-//! The report of a made-up run: whole, without any other file, and true about what went wrong.
+//! Checks that the HTML report is well-formed, self-contained and shows violations.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -1,5 +1,4 @@
-//! The picture of a run: how many operations were served each second, who led, and what was broken
-//! meanwhile, on one axis of time that is cut into strips. Next: `tables.rs`.
+//! The SVG timeline of a run: throughput, leaders and faults on one time axis, split into strips.
 
 use std::fmt::{self, Write as _};
 use std::time::Duration;
@@ -7,7 +6,7 @@ use std::time::Duration;
 use super::{Run, Text, spoken};
 use crate::report::record::{Second, Span};
 
-/// Measures of a strip, in the picture's own units.
+/// Dimensions of a strip, in SVG user units.
 const WIDTH: f64 = 1120.0;
 const LEFT: f64 = 76.0;
 const HEAD: f64 = 18.0;
@@ -15,26 +14,26 @@ const CURVE: f64 = 92.0;
 const LANE: f64 = 17.0;
 const FOOT: f64 = 20.0;
 
-/// Seconds that fit well into a strip, and strips at most.
+/// Preferred seconds per strip, and the maximum number of strips.
 const STRIP_SECONDS: u64 = 300;
 const STRIPS_MAX: u64 = 5;
 
-/// Seconds between two marks of the axis to choose from, and marks in a strip at most.
+/// Candidate tick intervals in seconds, and the maximum number of ticks per strip.
 const STEPS: [u64; 12] = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600];
 const MARKS_MAX: u64 = 12;
 
-/// Shortest bar that can be seen.
+/// Minimum visible width of a bar.
 const BAR_MIN: f64 = 1.6;
 
-/// Colours of leaders, by their place among the processes.
+/// CSS classes of leaders, by process index.
 const LEADERS: [&str; 5] = ["one", "two", "three", "four", "five"];
 
 /// One strip of time.
 struct Strip<'a> {
     run: &'a Run,
-    /// Rows of faults: processes, then whoever else was cut off.
+    /// Fault lanes: the processes, then other targets such as the clients.
     lanes: &'a [String],
-    /// Operations in the best second of the whole run.
+    /// Peak operations per second of the whole run.
     most: u32,
     begin: u64,
     length: u64,
@@ -52,9 +51,9 @@ pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
     }
     let most = run.notes.seconds.iter().map(served).max().unwrap_or_default().max(1);
     page.push_str(
-        "<section><h2>What broke, and who was served</h2><p class=\"about\">The curve counts \
-         operations that were acknowledged or read each second. Below it stand the master that \
-         led, and what was wrong with each process. Point at a bar for its term and times.</p>\
+        "<section><h2>Timeline</h2><p class=\"about\">The curve counts \
+         operations that were acknowledged or read each second. Below it are the leader and the \
+         faults of each process. Hover over a bar for details.</p>\
          <div class=\"picture\">\n",
     );
     for begin in (0..total).step_by(usize::try_from(length).unwrap_or(usize::MAX)) {
@@ -62,13 +61,13 @@ pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
     }
     page.push_str("<ul class=\"legend\">");
     for (class, name) in [
-        ("served", "operations a second"),
-        ("gap", "nobody served for 0.1 s or more"),
-        ("unknown", "calls without an answer"),
+        ("served", "operations per second"),
+        ("gap", "outage of 0.1 s or more"),
+        ("unknown", "calls with unknown outcome"),
         ("killed", "killed"),
         ("stopped", "stopped"),
-        ("lines", "line cut, or one-way"),
-        ("slow", "line slow"),
+        ("lines", "link cut, or one-way"),
+        ("slow", "link slow"),
         ("dropped", "port dropped"),
     ] {
         write!(page, "<li><i class=\"{class}\"></i>{name}</li>")?;
@@ -88,7 +87,7 @@ impl Strip<'_> {
         LEFT + inside / end * (WIDTH - LEFT)
     }
 
-    /// Left and width of a bar; none when it lies in another strip.
+    /// Returns a bar's left edge and width, or `None` if it lies outside this strip.
     fn bar(&self, span: Span) -> Option<(f64, f64)> {
         let (begin, end) = (self.begin, self.begin + self.length);
         let is_inside =
@@ -142,7 +141,7 @@ impl Strip<'_> {
                 "<line class=\"border\" x1=\"{left:.1}\" x2=\"{left:.1}\" y1=\"0\" \
                  y2=\"{bottom}\"/>"
             )?;
-            // About six units a letter; a name without room stands in the table.
+            // About 6.6 units per character; a name that does not fit is only shown in the table.
             let room = f64::from(u32::try_from(part.name.len()).unwrap_or(u32::MAX)) * 6.6 + 8.0;
             if room < width {
                 let x = left + 5.0;
@@ -159,7 +158,7 @@ impl Strip<'_> {
                 writeln!(
                     page,
                     "<rect class=\"gap\" x=\"{left:.1}\" y=\"{HEAD}\" width=\"{width:.1}\" \
-                     height=\"{CURVE}\"><title>nobody served for {}</title></rect>",
+                     height=\"{CURVE}\"><title>outage of {}</title></rect>",
                     spoken(gap.length())
                 )?;
             }
@@ -179,7 +178,7 @@ impl Strip<'_> {
                 writeln!(
                     unknown,
                     "<rect class=\"unknown\" x=\"{:.1}\" y=\"{:.1}\" width=\"2\" \
-                     height=\"{tall}\"><title>{} without an answer</title></rect>",
+                     height=\"{tall}\"><title>{} with unknown outcome</title></rect>",
                     self.x(left),
                     floor - tall,
                     second.unknown
@@ -227,7 +226,7 @@ impl Strip<'_> {
     }
 }
 
-/// Colour of a fault.
+/// Returns the CSS class of a fault.
 pub(super) fn class(what: &str) -> &'static str {
     match what {
         "killed" => "killed",

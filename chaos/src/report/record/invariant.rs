@@ -1,23 +1,23 @@
-//! What must hold whatever breaks, each with its reason. Next: `../monitor.rs`.
+//! The invariants that must hold under every fault, with their descriptions for the report.
 
-/// One of them. In the order of the report.
+/// An invariant, in the order of the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
-    /// Answers fit one order.
+    /// Responses are linearizable.
     Linearizable,
-    /// Transfers are whole.
+    /// Transfers between agents are atomic.
     TransfersWhole,
-    /// A key has one answer.
+    /// An idempotency key always gets the same response.
     KeysAnswerOnce,
     /// Nothing acknowledged is lost.
     RecordsStand,
-    /// One end for each operation.
+    /// Each operation has exactly one final status.
     OneFinalStatus,
-    /// One leader a term.
+    /// Each term has at most one leader.
     OneLeader,
-    /// Masters hold the same.
+    /// Masters have the same state at the same index.
     MastersAgree,
-    /// Agents hold what the leader has.
+    /// Agents' checkpoints match the leader's state.
     AgentsAgree,
     /// Volumes keep their data.
     VolumesKeepData,
@@ -25,18 +25,18 @@ pub enum Invariant {
     ListsAgree,
     /// Metrics agree with the lists.
     MetricsAgree,
-    /// Counters never fall.
+    /// Counters never decrease.
     CountersRise,
-    /// Everything heals by itself.
+    /// The cluster recovers without intervention.
     Heals,
-    /// Nothing ends by itself.
+    /// No process exits unexpectedly.
     NobodyEnds,
     /// No process logs an error.
     NoErrors,
 }
 
 impl Invariant {
-    /// All of them.
+    /// All invariants.
     pub const ALL: [Self; 15] = [
         Self::Linearizable,
         Self::TransfersWhole,
@@ -55,65 +55,67 @@ impl Invariant {
         Self::NoErrors,
     ];
 
-    /// What must hold.
+    /// Returns the statement of the invariant.
     #[must_use]
     pub const fn claim(self) -> &'static str {
         match self {
-            Self::Linearizable => "All answers about an account fit one order of its calls",
-            Self::TransfersWhole => "A transfer between agents is made whole or not at all",
-            Self::KeysAnswerOnce => "The same call under the same key has the same answer",
-            Self::RecordsStand => "What was acknowledged is on record, and nothing else is",
-            Self::OneFinalStatus => "Each accepted operation has one final status, which stays",
+            Self::Linearizable => "The responses for each account are linearizable",
+            Self::TransfersWhole => "A transfer between agents is atomic",
+            Self::KeysAnswerOnce => "A call repeated with the same key gets the same response",
+            Self::RecordsStand => "The state has every acknowledged write and nothing unrequested",
+            Self::OneFinalStatus => {
+                "Each accepted operation gets one final status, which never changes"
+            }
             Self::OneLeader => "A term has one leader",
             Self::MastersAgree => "Masters that applied the same index hold the same state",
-            Self::AgentsAgree => "Agents hold what the leader has for them",
+            Self::AgentsAgree => "Agents' checkpoints match the leader's state",
             Self::VolumesKeepData => {
-                "Each volume has its directory with its data, and no other is there"
+                "Each volume has its directory with its data, and no stray directory exists"
             }
-            Self::ListsAgree => "Every list of the API says the same",
+            Self::ListsAgree => "All list endpoints agree",
             Self::MetricsAgree => "Metrics agree with the lists",
-            Self::CountersRise => "No counter falls while its process runs",
-            Self::Heals => "Once nothing is broken, everything is in order again by itself",
-            Self::NobodyEnds => "No process ends that nobody ended",
+            Self::CountersRise => "No counter decreases while its process runs",
+            Self::Heals => "The cluster recovers by itself once the faults end",
+            Self::NobodyEnds => "No process exits unexpectedly",
             Self::NoErrors => "No process logs an error",
         }
     }
 
-    /// Why it matters, or what one check is.
+    /// Explains why the invariant matters, or what counts as one check.
     #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Linearizable => {
                 "Reserve, unreserve, create, destroy, grow, shrink and reads of many clients on \
-                 the same disk; one check is one call. Lost, doubled and stale answers break it."
+                 the same disk; one check is one call. Lost, duplicated or stale results violate \
+                 it."
             }
             Self::TransfersWhole => {
                 "Disk moves from agent to agent in one transaction; the sum in every read of all \
                  agents stays the same."
             }
-            Self::KeysAnswerOnce => {
-                "A client that asks again after a failover must not do it twice."
-            }
+            Self::KeysAnswerOnce => "A retry after a failover must not execute the call twice.",
             Self::RecordsStand => "One check is one reservation or volume, at the leader.",
-            Self::OneFinalStatus => "Clients wait for it, and build on it.",
-            Self::OneLeader => "Two of them could both acknowledge.",
+            Self::OneFinalStatus => "Clients wait for the status and rely on it.",
+            Self::OneLeader => "Two leaders could acknowledge conflicting writes.",
             Self::MastersAgree => {
-                "Each hashes every entry with its answers; one check compares all running masters."
+                "Each master hashes every entry and its result; one check compares all running \
+                 masters."
             }
             Self::AgentsAgree => "One check is one reservation or volume, on the agent's own disk.",
-            Self::VolumesKeepData => "One check is one directory; a marker in it must be whole.",
+            Self::VolumesKeepData => "One check is one directory; its marker must be intact.",
             Self::ListsAgree => {
                 "Reservations and volumes in /slaves, GET_AGENTS, /api/v1/agents, \
                  /api/v1/reservations and /api/v1/volumes."
             }
-            Self::MetricsAgree => "Alarms are built on them.",
-            Self::CountersRise => "A rate over a counter that falls is nonsense.",
+            Self::MetricsAgree => "Alerts depend on them.",
+            Self::CountersRise => "A decreasing counter yields wrong rates.",
             Self::Heals => {
-                "A leader serves, all agents are back under their ids, nothing is pending; nobody \
-                 restarts anything by hand."
+                "A leader serves, all agents are back under their ids, and nothing is pending, \
+                 without manual intervention."
             }
-            Self::NobodyEnds => "A crash that a supervisor would hide is a crash.",
-            Self::NoErrors => "An error in a log asks an operator to look.",
+            Self::NobodyEnds => "A service manager's restart would hide such a crash.",
+            Self::NoErrors => "An ERROR line means that an operator must act.",
         }
     }
 }

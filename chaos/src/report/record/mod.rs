@@ -1,6 +1,5 @@
-//! What a run of drills notes down while it goes on: answers by the second, times without one,
-//! faults, leaders, and how often each invariant was checked. Shared by all that take part; judges
-//! nothing. Next: `record/invariant.rs`, `monitor.rs`.
+//! Records a run of drills: responses per second, outages, faults, leaders, and the results of
+//! invariant checks. The invariants are listed in `invariant.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,101 +13,101 @@ pub mod invariant;
 
 use self::invariant::Invariant;
 
-/// A time without an accepted call that is worth a mark.
+/// Shortest time without an accepted call that counts as an outage.
 const GAP_MIN: Duration = Duration::from_millis(100);
 
-/// Violations of one invariant that are kept in words.
+/// Maximum number of violation messages kept per invariant.
 const TEXTS_MAX: usize = 20;
 
-/// The notes, to be shared.
+/// A shared handle to a run's recording.
 #[derive(Debug, Clone)]
 pub struct Record(Arc<Mutex<Notes>>);
 
-/// All that was noted. Times count from the beginning.
+/// The recorded data. Times are relative to the start of the run.
 #[derive(Debug, Clone)]
 pub struct Notes {
-    /// The beginning.
+    /// Start of the run.
     pub begun: Instant,
-    /// Answers, by the second.
+    /// Response counts for each second.
     pub seconds: Vec<Second>,
-    /// Times under load without an accepted call.
+    /// Outages: periods under load without an accepted call.
     pub gaps: Vec<Span>,
-    /// What was broken.
+    /// The injected faults.
     pub faults: Vec<Fault>,
-    /// Who led.
+    /// The observed leaderships.
     pub leads: Vec<Lead>,
-    /// What was checked.
+    /// Check results by invariant.
     pub checks: BTreeMap<Invariant, Checks>,
-    /// Whether somebody has ended the run before its time.
+    /// Whether the run was cancelled.
     pub is_called_off: bool,
-    /// The last accepted call, while there is load.
+    /// Time of the last accepted call; `None` without load.
     accepted_at: Option<Duration>,
-    /// Leads that belong to a history which the masters no longer have.
+    /// Number of leading entries in `leads` from before the masters' directories were replaced.
     forgotten_leads: usize,
 }
 
-/// From when until when.
+/// A time interval within a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
-    /// Since the beginning.
+    /// Start, relative to the start of the run.
     pub from: Duration,
-    /// Since the beginning too.
+    /// End, relative to the start of the run.
     pub until: Duration,
 }
 
 impl Span {
-    /// How long it is.
+    /// Returns the interval's duration.
     #[must_use]
     pub fn length(&self) -> Duration {
         self.until.saturating_sub(self.from)
     }
 }
 
-/// Answers of one second.
+/// Response counts of one second.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Second {
     /// Calls that were accepted.
     pub accepted: u32,
     /// Calls that were refused.
     pub refused: u32,
-    /// Calls that nobody knows the end of.
+    /// Calls with unknown outcome.
     pub unknown: u32,
-    /// Reads.
+    /// Successful reads.
     pub read: u32,
 }
 
-/// Something that was broken.
+/// An injected fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// Whom it was about, as in the cluster's list.
+    /// Name of the affected process, or `clients`.
     pub on: String,
-    /// What it was, in a word or two.
+    /// Short name of the fault, such as `killed`.
     pub what: String,
-    /// How long; until the last look while it lasts.
+    /// The fault's interval; its end is valid once the fault is healed.
     pub span: Span,
-    /// Whether it lasts.
+    /// Whether the fault is still active.
     pub is_open: bool,
 }
 
-/// Time that a master led.
+/// One master's leadership in one term.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lead {
-    /// Its number.
+    /// The master's id.
     pub master: u64,
     /// The term.
     pub term: u64,
-    /// From the first look to the last one.
+    /// From the first observation to the last.
     pub span: Span,
 }
 
-/// How often something was checked, and what did not hold.
+/// The check results of one invariant.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checks {
-    /// How often.
+    /// Number of checks.
     pub count: u64,
-    /// How often it did not hold.
+    /// Number of failed checks.
     pub violated: u64,
-    /// The first of these, in words.
+    /// Messages of the first failures.
     pub texts: Vec<String>,
 }
 
@@ -129,36 +128,36 @@ impl Default for Record {
 }
 
 impl Record {
-    /// Everything so far.
+    /// Returns a copy of the data recorded so far.
     #[must_use]
     pub fn notes(&self) -> Notes {
         self.0.lock().clone()
     }
 
-    /// Time since the beginning.
+    /// Returns the time since the start of the run.
     #[must_use]
     pub fn now(&self) -> Duration {
         self.0.lock().begun.elapsed()
     }
 
-    /// Nothing more is to be broken: drills judge what there is, and clean up.
+    /// Cancels the run: drills stop injecting faults, run their checks and clean up.
     pub fn call_off(&self) {
         self.0.lock().is_called_off = true;
     }
 
-    /// Whether the run was not called off.
+    /// Returns whether the run has not been cancelled.
     #[must_use]
     pub fn goes_on(&self) -> bool {
         !self.0.lock().is_called_off
     }
 
-    /// The numbers of so many rounds, from 1, while the run goes on.
+    /// Yields the round numbers from 1 to `count`, stopping if the run is cancelled.
     pub fn rounds(&self, count: usize) -> impl Iterator<Item = usize> + use<> {
         let record = self.clone();
         (1..=count).take_while(move |_| record.goes_on())
     }
 
-    /// One call that wanted a change has ended.
+    /// Records the outcome of a mutating call.
     pub fn answered(&self, outcome: &Outcome) {
         let mut notes = self.0.lock();
         let now = notes.begun.elapsed();
@@ -173,20 +172,20 @@ impl Record {
         }
     }
 
-    /// One read was answered.
+    /// Records a successful read.
     pub fn read(&self) {
         let mut notes = self.0.lock();
         let now = notes.begun.elapsed();
         notes.second(now).read += 1;
     }
 
-    /// From now on somebody always calls, so that a time without an accepted call is a gap.
+    /// Marks the start of continuous load; from now on, time without an accepted call is an outage.
     pub fn load_begins(&self) {
         let mut notes = self.0.lock();
         notes.accepted_at = Some(notes.begun.elapsed());
     }
 
-    /// Nobody calls any more.
+    /// Marks the end of the load.
     pub fn load_ends(&self) {
         let mut notes = self.0.lock();
         let now = notes.begun.elapsed();
@@ -194,7 +193,7 @@ impl Record {
         notes.accepted_at = None;
     }
 
-    /// Something is broken from now on.
+    /// Records the start of a fault.
     pub fn breaks(&self, on: &str, what: &str) {
         let mut notes = self.0.lock();
         let now = notes.begun.elapsed();
@@ -203,7 +202,7 @@ impl Record {
         notes.faults.push(Fault { on, what, span, is_open: true });
     }
 
-    /// What was broken so is mended.
+    /// Records the end of the matching fault.
     pub fn mends(&self, on: &str, what: &str) {
         let mut notes = self.0.lock();
         let now = notes.begun.elapsed();
@@ -214,13 +213,13 @@ impl Record {
         }
     }
 
-    /// The masters get other directories: terms that were may come again.
+    /// Records that the masters' directories were replaced, so that terms may repeat.
     pub fn history_ends(&self) {
         let mut notes = self.0.lock();
         notes.forgotten_leads = notes.leads.len();
     }
 
-    /// A master said that it leads. Gives the number of another one that led in the same term.
+    /// Records that `master` leads `term`. Returns any other master seen leading the same term.
     pub fn leads(&self, master: u64, term: u64) -> Option<u64> {
         let mut notes = self.0.lock();
         let now = notes.begun.elapsed();
@@ -233,7 +232,7 @@ impl Record {
         None
     }
 
-    /// An invariant was checked `count` times; `violations` are those times that it did not hold.
+    /// Records `count` checks of an invariant, of which `violations` failed.
     pub fn checked(&self, invariant: Invariant, count: usize, violations: &[String]) {
         let mut notes = self.0.lock();
         let checks = notes.checks.entry(invariant).or_default();
@@ -263,7 +262,7 @@ impl Notes {
         }
     }
 
-    /// Answers of all kinds.
+    /// Returns the response counts of the whole run.
     #[must_use]
     pub fn answers(&self) -> Second {
         self.seconds.iter().fold(Second::default(), |sum, second| Second {

@@ -1,5 +1,4 @@
-//! What must hold between the slots of a drill and what is found at the leader, at the agents and
-//! on their disks. Pure: data in, violations out. Next: `../drills/ground.rs`.
+//! Compares a drill's slots with the state of the leader, the agents and their disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,44 +8,44 @@ use crate::client::Outcome;
 use crate::client::observe::{Group, Groups};
 use crate::cluster::disk::Contents;
 
-/// State of an operation that was done.
+/// State of a successful operation.
 pub const FINISHED: &str = "OPERATION_FINISHED";
 
-/// State of an operation that was not.
+/// State of a failed operation.
 pub const FAILED: &str = "OPERATION_FAILED";
 
-/// Answer to an operation on more than there is.
+/// Status for insufficient resources.
 const CONFLICT: u16 = 409;
 /// Status of a call for a volume that is not there, as Mesos has it.
 const BAD_REQUEST: u16 = 400;
 
-/// State of operations by their ids, as often as each is listed.
+/// The listed states of each operation id; a duplicate entry adds a state.
 pub type Statuses = BTreeMap<String, Vec<String>>;
 
-/// Whether operations may fail: only where a disk is full, or a checkpoint was given up.
+/// Whether accepted operations may fail, as they can on a full disk or after an agent crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Failures {
-    /// What was accepted must be done.
+    /// Every accepted operation must succeed.
     Forbidden,
-    /// It may fail too, without any effect.
+    /// An operation may fail, but then must have no effect.
     Allowed,
 }
 
-/// What became of the steps of a slot.
+/// The results of a slot's steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resolved {
-    /// Steps that were done.
+    /// Number of successful steps.
     pub finished: usize,
     /// Steps that failed.
     pub failed: usize,
-    /// Their ids with their final states.
+    /// Operation ids with their final states.
     pub finals: Vec<(String, String)>,
-    /// What did not hold.
+    /// Descriptions of invariant violations.
     pub violations: Vec<String>,
 }
 
-/// Finds out what the steps of `slot` came to: each accepted one has exactly one final status,
-/// and the slot holds what these amount to. `group` is what the leader has under its label.
+/// Resolves the pending steps of `slot` and updates its state. Each accepted step must have exactly
+/// one final status. `group` is the leader's state under the slot's label.
 pub fn resolve(
     slot: &mut Slot,
     statuses: &Statuses,
@@ -77,20 +76,21 @@ pub fn resolve(
                     resolved.finals.push((id.clone(), state.clone()));
                 }
                 found => {
-                    let text = format!("{name} ({id}) has no one final status: {found:?}");
+                    let text =
+                        format!("{name} ({id}) does not have exactly one final status: {found:?}");
                     resolved.violations.push(text);
                 }
             },
             (Some(Outcome::Accepted), None) => {
                 resolved.violations.push(format!("{name} was accepted without an id"));
             }
-            // What it built on has failed: there is too little, or no such volume.
+            // An earlier step failed, so the resources or the volume are missing.
             (Some(Outcome::Refused { status: CONFLICT | BAD_REQUEST, .. }), _)
                 if held != asked.before => {}
             (Some(Outcome::Refused { status, text }), _) => {
                 resolved.violations.push(format!("{name} was refused: {status} {text}"));
             }
-            // Nobody knows its id: what is held decides.
+            // The operation id is unknown, so the observed state decides.
             (Some(Outcome::Unknown { .. }), _) => {
                 if matches(&asked.after, group) {
                     held = asked.after;
@@ -102,7 +102,7 @@ pub fn resolve(
     resolved
 }
 
-/// Whether `group` is exactly what `holding` says.
+/// Returns whether `group` matches the expected state exactly.
 fn matches(holding: &Holding, group: Option<&Group>) -> bool {
     let empty = Group::default();
     let group = group.unwrap_or(&empty);
@@ -116,8 +116,8 @@ fn matches(holding: &Holding, group: Option<&Group>) -> bool {
     }
 }
 
-/// What `place` (a master or an agent, as named in messages) holds on the agent, against the
-/// slots: each slot's label holds what it must, and there is no other label of this run.
+/// Checks the state that `location` (a master or agent) reports for one agent: each slot matches,
+/// and no other label of this run exists.
 #[must_use]
 pub fn held(place: &str, slots: &[Slot], agent: usize, groups: &Groups) -> Vec<String> {
     let of_agent = || slots.iter().filter(|slot| slot.agent == agent);
@@ -130,12 +130,11 @@ pub fn held(place: &str, slots: &[Slot], agent: usize, groups: &Groups) -> Vec<S
     });
     let labels: BTreeSet<&str> = of_agent().map(|slot| slot.label.as_str()).collect();
     let strange = groups.keys().filter(|label| !labels.contains(label.as_str()));
-    let strange = strange.map(|label| format!("{place}: holds {label}, which nobody asked for"));
+    let strange = strange.map(|label| format!("{place}: holds {label}, which was never requested"));
     wrong.chain(strange).collect()
 }
 
-/// What lies on the agent's disk, against the slots: no volume without a directory, no directory
-/// without a volume, and each marker that was written is whole.
+/// Checks an agent's disk: volumes and directories correspond, and all markers are intact.
 #[must_use]
 pub fn on_disk(
     place: &str,
@@ -160,7 +159,7 @@ pub fn on_disk(
     violations
 }
 
-/// Volumes with data that must not be lost, whatever the records say.
+/// Reports volumes in `wanted` whose data is missing, regardless of the masters' state.
 #[must_use]
 pub fn lost(
     place: &str,
@@ -171,7 +170,7 @@ pub fn lost(
     gone.map(|id| format!("{place}: the data of {id} is gone: {:?}", found.get(id))).collect()
 }
 
-/// A final status never changes.
+/// Reports operations whose final status has changed.
 #[must_use]
 pub fn unchanged(finals: &BTreeMap<String, String>, statuses: &Statuses) -> Vec<String> {
     let listed = finals.iter().filter_map(|(id, state)| Some((id, state, statuses.get(id)?)));

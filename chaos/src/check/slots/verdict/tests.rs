@@ -1,4 +1,4 @@
-//! Violations that are planted are found, each of them.
+//! Checks that the slot checkers detect each kind of planted violation.
 
 use super::*;
 use crate::check::slots::{Asked, Step};
@@ -50,7 +50,7 @@ fn holdings_against_groups() {
         ("v", group(&[13_000], &[("v1", 4_000)]), "more disk than there was"),
         ("p", group(&[15_999], &[]), "less disk than there was"),
         ("p", group(&[], &[]), "the reservation is gone"),
-        ("x", group(&[1], &[]), "what nobody asked for"),
+        ("x", group(&[1], &[]), "an unrequested label"),
     ] {
         let mut found = right();
         found.insert(label.to_owned(), planted);
@@ -175,7 +175,7 @@ fn final_statuses_stay() {
     let finals = BTreeMap::from([("o1".to_owned(), FINISHED.to_owned())]);
     for (listed, expected) in [
         (statuses(&[("o1", &[FINISHED])]), 0),
-        // It was forgotten in its time.
+        // The operation has expired from the list.
         (statuses(&[]), 0),
         (statuses(&[("o1", &[FAILED])]), 1),
         (statuses(&[("o1", &["OPERATION_PENDING"])]), 1),
