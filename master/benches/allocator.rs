@@ -1,7 +1,7 @@
-//! Time of one allocation cycle (goals S2 to S4). Prints medians and growth exponents; no test
-//! fails on them. `cargo bench --bench allocator`.
+//! Measures the time of an allocation cycle. Prints medians and growth exponents, on which no test
+//! depends. Run it with `cargo bench --bench allocator`.
 #![allow(clippy::unwrap_used, reason = "a benchmark panics where it fails")]
-#![expect(clippy::print_stdout, reason = "the numbers are what it is for")]
+#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Agents with `reserved` reservations each for roles that nobody has, and frameworks in
-    /// `roles` roles.
+    /// Creates agents with `reserved` reservations each for unused roles, and frameworks spread
+    /// over `roles` roles.
     fn new(agents: usize, frameworks: usize, roles: usize, reserved: usize) -> Self {
         let mut allocator = Allocator::new(Settings::default());
         for number in 0..frameworks {
@@ -52,7 +52,7 @@ impl Cluster {
         self.given.extend(given);
         took
     }
-    /// Every framework declines everything: the next cycle has the whole cluster to give.
+    /// Declines all offers, so that the next cycle allocates the whole cluster.
     fn decline_all(&mut self, refuse: Duration) -> usize {
         let mut parts = 0;
         for allocation in std::mem::take(&mut self.given) {
@@ -71,7 +71,7 @@ impl Cluster {
     }
 }
 
-/// Time of this thread on a processor: others on the machine do not count.
+/// A CPU-time clock for this thread, which other load on the machine does not affect.
 struct Clock(Duration);
 
 impl Clock {
@@ -102,7 +102,8 @@ fn full_cycle(agents: usize, frameworks: usize, roles: usize, reserved: usize) -
     median(times.collect())
 }
 
-/// Telling of one operation on an agent; the work is done once per cycle, not per operation.
+/// Measures the allocator update for one operation. The allocator defers most work to the next
+/// cycle.
 fn one_operation(reserved: usize) -> Duration {
     let mut cluster = Cluster::new(1, 1, 1, reserved);
     let agent_id = AgentId::parse("c-S0").unwrap();
@@ -131,7 +132,7 @@ fn exponent(small: Duration, large: Duration, factor: f64) -> f64 {
 }
 
 fn print_table() {
-    println!("S2, all agents offered in one cycle (median of 9)");
+    println!("All agents offered in one cycle (median of 9)");
     for (agents, frameworks) in [(10_000, 200), (10_000, 1_000), (50_000, 1_000)] {
         for roles in [1, 50] {
             let took = full_cycle(agents, frameworks, roles, 0);
@@ -140,7 +141,7 @@ fn print_table() {
             );
         }
     }
-    println!("S2 with filters, all declined for an hour each cycle (first, median, last of 20)");
+    println!("With filters, all declined for an hour each cycle (first, median, last of 20)");
     for (agents, frameworks) in [(10_000, 200), (10_000, 1_000), (50_000, 1_000)] {
         let mut cluster = Cluster::new(agents, frameworks, 1, 0);
         let times: Vec<Duration> = (0..20)
@@ -155,7 +156,7 @@ fn print_table() {
         let times = format!("{first:>10.1?} {middle:>10.1?} {last:>10.1?}");
         println!("  {agents:>6} agents {frameworks:>5} frameworks {times}");
     }
-    println!("S4, growth exponents");
+    println!("Growth exponents");
     let base = full_cycle(10_000, 200, 1, 0);
     let agents = full_cycle(50_000, 200, 1, 0);
     println!("  agents 10k -> 50k: {:.2}", exponent(base, agents, 5.0));
@@ -205,7 +206,7 @@ fn print_rebuild() {
 }
 
 fn main() {
-    // A name picks one of criterion's benchmarks; the table comes only without.
+    // A name argument selects a criterion benchmark; the table is printed only without one.
     if std::env::args().skip(1).all(|argument| argument.starts_with('-')) {
         print_table();
     }

@@ -1,11 +1,12 @@
-//! `State::apply` of an operation and its confirmation on an agent that holds 0, 2,000 and 50,000
-//! reservations already: the cost of an operation must not grow with what is there.
-//! `cargo bench -p holdfast-master --bench apply` prints the ratios first, then the times of each.
-//! `cargo bench -p holdfast-master --bench apply -- ratio` prints the ratios alone, and what an
-//! operation costs a follower with entries of 1, 16 and 256 of them.
+//! Measures `State::apply` for an operation and its confirmation on an agent with 0, 2,000 and
+//! 50,000 reservations. The cost must not grow with that number.
 //!
-//! Every agent has had 50,000 reservations, and has given back all but those that it holds: what
-//! the allocator went through costs as much as the sizes differ by, and must not count as theirs.
+//! `cargo bench -p holdfast-master --bench apply` prints the ratios and then the times. With `--
+//! ratio` it prints only the ratios, and a follower's cost per operation for entries of 1, 16 and
+//! 256 operations.
+//!
+//! Every agent first makes 50,000 reservations and then removes the surplus. The memory allocator's
+//! history affects timing as much as the size does, so it has to be the same in all cases.
 #![allow(missing_docs, reason = "criterion's macros write undocumented functions")]
 #![allow(clippy::unwrap_used, reason = "a benchmark stops where it fails")]
 
@@ -29,12 +30,12 @@ use sha2::{Digest, Sha256};
 
 use self::rig::Log;
 
-/// Reservations that are there before.
+/// Numbers of existing reservations.
 const SIZES: [u64; 3] = [0, 2_000, MOST];
 const MOST: u64 = 50_000;
-/// Leads from a reservation to one far from it; prime to the number of all.
+/// Step between successive reservations. It is coprime to their number, so all are visited.
 const STRIDE: u64 = 23_757;
-/// Orders in one report of the agent while its reservations are set up.
+/// Orders per confirmation during setup.
 const REPORTED_AT_ONCE: u64 = 500;
 
 struct Bench {
@@ -44,8 +45,8 @@ struct Bench {
 }
 
 impl Bench {
-    /// An agent with so many reservations, each its own by a label. Their numbers are even and
-    /// spread over all, so that a new one stands among them.
+    /// Creates an agent with this many reservations, each with a distinct label. Their numbers are
+    /// even and evenly spread, so that a new odd one sorts between them.
     fn new(reservations: u64) -> Self {
         let declared = Resource::plain("cpus", Value::Scalar(Scalar::from_milli(1_000_000)));
         let mut bench = Self { log: Log::new(vec![declared]), orders: 0, rounds: 0 };
@@ -63,7 +64,7 @@ impl Bench {
         }
         bench.confirm();
         assert_eq!(bench.held(), reservations);
-        // The memory of ended operations is full in every case: what it costs is the same.
+        // Fill the table of settled operations, so that eviction costs the same in every case.
         while bench.orders < 2 * limits::SETTLED_OPERATIONS_MAX as u64 {
             bench.round(Touched::Scattered);
         }
@@ -92,7 +93,7 @@ impl Bench {
         total.iter().filter(|resource| resource.is_reserved()).count() as u64
     }
 
-    /// One reservation, and its end, so that the agent stays as large as it was.
+    /// Reserves and unreserves once, which keeps the agent's size constant.
     fn round(&mut self, touched: Touched) {
         let number = match touched {
             Touched::Few => self.rounds % 8 * STRIDE,
@@ -107,18 +108,16 @@ impl Bench {
     }
 }
 
-/// Which reservations the rounds make.
+/// Selects the reservations that the rounds touch.
 #[derive(Debug, Clone, Copy)]
 enum Touched {
-    /// One of the same eight by turns, which stand in the midst of all. The time is what the
-    /// steps cost.
+    /// The same eight in rotation. They stay in the CPU cache, so this measures the computation.
     Few,
-    /// Another one each time, anywhere among all. Much of the time goes by until the memory of
-    /// its neighbours is in the processor's cache, where that of few reservations stays.
+    /// A different one each time. On a large agent, cache misses dominate.
     Scattered,
 }
 
-/// A reservation of its own, by a label.
+/// Returns a reservation that is distinct by its label.
 fn reserved(number: u64) -> Resource {
     let mut resource = Resource::plain("cpus", Value::Scalar(Scalar::from_milli(1)));
     let label = Label { key: "number".into(), value: Some(number.to_string().into()) };
@@ -131,7 +130,7 @@ fn reserved(number: u64) -> Resource {
     resource
 }
 
-/// Half the time of a round: one operation and its confirmation.
+/// Measures one operation and its confirmation, which is half a round.
 fn reserve_and_confirm(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("reserve_and_confirm");
     group.warm_up_time(Duration::from_secs(1)).measurement_time(Duration::from_secs(3));
@@ -150,7 +149,7 @@ fn reserve_and_confirm(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The same while every operation is followed by a frozen image that a reader still holds.
+/// Like `reserve_and_confirm`, while a reader holds a snapshot taken after each round.
 fn with_readers(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("reserve_and_confirm_under_readers");
     group.warm_up_time(Duration::from_secs(1)).measurement_time(Duration::from_secs(3));
@@ -172,7 +171,7 @@ fn with_readers(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// An image of the whole state.
+/// Measures taking a snapshot of the state.
 fn freeze(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("freeze");
     group.warm_up_time(Duration::from_secs(1)).measurement_time(Duration::from_secs(1));
@@ -185,8 +184,8 @@ fn freeze(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The ratios alone. The sizes take turns in short slices, so that whatever else this machine
-/// does hits them alike.
+/// Prints the cost relative to an empty agent. The sizes alternate in short slices, so that other
+/// load on the machine affects them equally.
 fn ratios(_: &mut Criterion) {
     const SLICES: usize = 100;
     const ROUNDS: u32 = 500;
@@ -215,9 +214,9 @@ fn ratios(_: &mut Criterion) {
     }
 }
 
-/// What a master that follows does with one operation of an entry, and its confirmation in a later
-/// one: it decodes the batch, applies it, and takes its bytes and responses into the digest. The
-/// calls are those of `peers/reserve.lua`: RESERVE and UNRESERVE of the same amount by turns.
+/// Measures a follower's cost for one operation and its later confirmation: decoding the batch,
+/// applying it, and hashing its bytes and responses. As in `peers/reserve.lua`, the calls alternate
+/// between RESERVE and UNRESERVE of the same amount.
 fn follower(_: &mut Criterion) {
     const OPERATIONS: u64 = 200_000;
     for at_once in [1, 16, 256] {
@@ -289,7 +288,7 @@ impl Follower {
     }
 }
 
-/// So many operations, and the confirmation of those of the entry before.
+/// Encodes an entry with `at_once` operations and the confirmation of the previous entry's.
 fn encoded_entry(entry: u64, at_once: u64) -> Vec<u8> {
     let first = entry * at_once;
     let numbers = first + 1..=first + at_once;

@@ -1,6 +1,6 @@
-//! What the state takes in memory: for an idle agent, a reservation, a volume, and an ended
-//! operation on record. `cargo bench -p holdfast-master --bench memory` prints bytes of each, as
-//! the process grows by them: what the allocator adds is in. Nothing is given back in between.
+//! Measures the state's memory per idle agent, reservation, volume and settled operation, as growth
+//! in resident size. That includes allocator overhead. Nothing is freed between measurements. Run
+//! it with `cargo bench -p holdfast-master --bench memory`.
 #![allow(missing_docs, reason = "a benchmark has no documented parts")]
 #![allow(clippy::unwrap_used, reason = "a benchmark stops where it fails")]
 #![expect(clippy::print_stdout, reason = "the numbers are the output")]
@@ -23,23 +23,23 @@ use resources::types::role::Role;
 
 use self::rig::Log;
 
-/// That of the shipped program.
+/// The same allocator as in the release binary.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 const AGENTS: u64 = 20_000;
-/// Reservations, and volumes, of each agent.
+/// Number of reservations, and of volumes, per agent.
 const EACH: u64 = 10;
-/// Bytes of a page, as `statm` counts them.
+/// The page size in which `statm` reports, in bytes.
 const PAGE: u64 = 4_096;
 
-/// Memory of this process.
+/// Returns this process's resident size in bytes.
 fn resident() -> u64 {
     let statm = fs::read_to_string("/proc/self/statm").unwrap();
     statm.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * PAGE
 }
 
-/// Says how much each of so many things takes.
+/// Runs `make`, which creates `count` items, and prints the bytes per item.
 fn measure(what: &str, count: u64, make: impl FnOnce()) {
     let before = resident();
     make();
@@ -48,7 +48,7 @@ fn measure(what: &str, count: u64, make: impl FnOnce()) {
 
 struct Cluster {
     log: Log,
-    /// Orders of each agent.
+    /// Number of orders issued to each agent.
     given: Vec<u64>,
     operations: u64,
 }
@@ -89,7 +89,7 @@ fn declared() -> Vec<Resource> {
     ]
 }
 
-/// A reservation of its own, by a label.
+/// Returns a reservation that is distinct by its label.
 fn reserved(name: &str, number: u64) -> Resource {
     let label = Label { key: "app".into(), value: Some(format!("app-{number:06}").into()) };
     Resource::plain(name, Value::Scalar(Scalar::from_milli(1_000))).push_reservation(Reservation {
@@ -116,7 +116,7 @@ fn main() {
     let mut cluster = Cluster { log: Log::new(declared()), given: Vec::new(), operations: 0 };
     measure("an idle agent", AGENTS, || (0..AGENTS).for_each(|number| cluster.register(number)));
 
-    // Ended operations are remembered up to a limit. From here on that memory is full.
+    // Fill the table of settled operations first, so that it does not grow in later measurements.
     let remembered = limits::SETTLED_OPERATIONS_MAX as u64;
     measure("an ended operation on record", remembered, || {
         for number in 0..remembered / 2 {

@@ -1,6 +1,6 @@
-//! A log without a cluster: commands that are applied to a state one after the other. For the
-//! benchmarks, and for the tests of `state`.
-#![allow(dead_code, reason = "each of its users needs a part of it")]
+//! Applies commands to a state in sequence, without a cluster. Shared by the benchmarks and the
+//! tests of `state`.
+#![allow(dead_code, reason = "each user of this module needs only part of it")]
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, CheckpointId, ClusterId, LogIndex, OperationId, Seq};
 use resources::types::time::Timestamp;
 
-/// A state and the position of its last entry.
+/// A state and the index of its last entry.
 pub(crate) struct Log {
     pub(crate) state: State,
     pub(crate) index: u64,
 }
 
 impl Log {
-    /// A cluster with one agent.
+    /// Creates a cluster with one agent.
     pub(crate) fn new(declared: Vec<Resource>) -> Self {
         let mut log = Self { state: State::default(), index: 0 };
         log.apply(CommandKind::FormCluster { cluster_id: ClusterId::parse("c").unwrap() });
@@ -40,7 +40,7 @@ impl Log {
     }
 }
 
-/// The first agent of the cluster.
+/// Returns the id of the cluster's first agent.
 pub(crate) fn agent_id() -> AgentId {
     AgentId::parse("c-S0").unwrap()
 }

@@ -1,16 +1,19 @@
-//! The replicated state of a cluster: a function from (state, batch) to (state, responses,
-//! effects). It cannot fail, cannot know whether this master leads, and performs nothing. It
-//! must not know of sockets, clocks or consensus.
+//! The replicated state machine: a pure function from a state and a command to a new state, a
+//! response and effects. `State::apply` is deterministic. It does no I/O, reads no clock and does
+//! not know whether this master leads. The leader executes the effects.
 //!
-//! Reading order: [`command`], [`accept`], [`effect`], [`notice`] and [`rejection`] (what is asked
-//! and answered), `reading` (what can be looked up), [`agents`], [`usage`] (what of one is free),
-//! [`presence`], [`activation`] and [`gone`] (their lives), [`limits`], [`keys`] (repeats),
-//! [`rules`] ([`quota`], [`weights`], [`maintenance`], [`acls`], [`owners`]), [`level`],
-//! [`members`], [`audit`], [`amendment`], [`safeguards`] and [`tenure`] (how things are kept, and
-//! how they end), [`operations`], [`checks`], [`transactions`], [`dry_run`], [`explain`],
-//! [`reservations`], [`confirm`], [`reconcile`] (what a registration comes to), [`frameworks`],
-//! [`tasks`], `judge` (ACCEPT), `feedback` (what frameworks hear of operations), [`codec`]
-//! (snapshots).
+//! Responses and snapshots are hashed into the digests that masters compare. Any change to what
+//! `apply` does, including the texts that it stores or returns, therefore needs a new feature level
+//! (`command/level.rs`).
+//!
+//! - `command/`: commands, responses, effects, rejections, feature levels and limits
+//! - `queries.rs`: read-only access
+//! - `agents/`: registration, confirmation of orders, presence, draining and removal
+//! - `operations/`: resource operations, transactions, dry runs and idempotency keys
+//! - `reservations/`: volume safeguards, the owner guard, leases and purges
+//! - `frameworks/`: subscriptions, ACCEPT and tasks
+//! - `cluster/`: quota, weights, maintenance, ACLs and membership changes
+//! - `codec/`: snapshot encoding
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -70,57 +73,58 @@ pub use self::operations::{OperationRecord, OperationState};
 use self::reservations::owner_guard::GuardedRoles;
 use self::reservations::ownership::purges::{Purge, PurgeId};
 
-/// The highest feature level that this program knows.
+/// The highest feature level that this build supports.
 pub const LEVEL: u32 = level::HARDENING;
 
-/// When and where in the log something happens.
+/// The log position and time at which a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Moment {
-    /// The entry.
+    /// Index of the log entry.
     pub index: LogIndex,
-    /// Cluster time.
+    /// Cluster time, which never decreases and drives all deadlines.
     pub clock: Timestamp,
     /// Wall time of the leader, for display only.
     pub wall: Timestamp,
 }
 
-/// Everything that the masters agree on.
+/// The state that all masters replicate. Its collections are persistent, so a clone is cheap.
 #[derive(Debug, Clone, PartialEq)]
 pub struct State {
     level: u32,
     cluster_id: Option<ClusterId>,
     incarnation: Incarnation,
-    /// Whether it comes from a backup, and no leader has begun a new incarnation yet.
+    /// Whether the state was restored from a backup and no leader has started a new incarnation
+    /// yet.
     is_restored: bool,
     clock: Timestamp,
     leader: Option<Announcement>,
-    /// Public addresses that masters announced when they led.
+    /// The public address that each master announced when it last led.
     masters: BTreeMap<MasterId, String>,
     agents: Trie<AgentId, Arc<Agent>>,
     by_checkpoint: Trie<CheckpointId, AgentId>,
     agents_made: u64,
-    /// Agents that were given up, for ever.
+    /// Agents that an operator marked gone. They are kept permanently.
     gone: PersistentMap<AgentId, Arc<Gone>>,
     gone_checkpoints: PersistentMap<CheckpointId, AgentId>,
     gone_order: PersistentMap<u64, AgentId>,
-    /// Agents that nothing hung on, by work directory: never taken for new ones.
+    /// Garbage-collected agents by work directory, so that none is mistaken for a new agent.
     forgotten: PersistentMap<CheckpointId, Forgotten>,
     forgotten_ids: PersistentMap<AgentId, CheckpointId>,
-    /// Pending ones and those that ended lately.
+    /// Pending and recently settled operations.
     operations: Trie<OperationId, Arc<OperationRecord>>,
-    /// Ended ones in the order of their end, oldest first.
+    /// Settled operations, oldest first.
     settled: Trie<u64, OperationId>,
     settled_next: u64,
-    /// Those with an operation on record.
+    /// Transactions that still have an operation in `operations`.
     transactions: PersistentMap<TransactionId, Arc<TransactionRecord>>,
     keys: KeyTable,
     alarms: VecDeque<Alarm>,
     frameworks: PersistentMap<FrameworkId, Arc<Framework>>,
     frameworks_made: u64,
-    /// Removed frameworks, each with its place in the order of removals: the last ones, and for
-    /// ever those whose id did not come from `frameworks_made`.
+    /// Removed frameworks with their removal numbers. A tombstone is permanent unless this
+    /// cluster's counter issued the id; see `State::was_issued`.
     tombstones: PersistentMap<FrameworkId, u64>,
-    /// The last of them as they ended, in that order.
+    /// The most recently removed frameworks, by removal number.
     completed_frameworks: PersistentMap<u64, Arc<Framework>>,
     quotas: PersistentMap<Role, Arc<Quota>>,
     weights: PersistentMap<Role, Weight>,
@@ -132,29 +136,29 @@ pub struct State {
     member_changes_made: u64,
 }
 
-/// A leader's first word.
+/// The record that a leader writes at the start of its term.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
-    /// Who leads.
+    /// The leader's id.
     pub master_id: MasterId,
-    /// Its public address.
+    /// The leader's public address.
     pub advertise: String,
-    /// Its term.
+    /// The leader's Raft term.
     pub term: Term,
-    /// Wall time, for display.
+    /// Wall time of the election, for display.
     pub elected_at: Timestamp,
 }
 
-/// Something that an operator must look at.
+/// A problem that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarm {
-    /// The entry that raised it.
+    /// Index of the log entry that raised the alarm.
     pub index: LogIndex,
-    /// What was seen.
+    /// Description of the problem.
     pub text: String,
 }
 
-/// An immutable image of the state. Cheap: all of it is shared with the state until that moves on.
+/// An immutable view of the state. It is cheap to take, because it shares all data with the state.
 #[derive(Debug, Clone)]
 pub struct Frozen(State);
 
@@ -206,8 +210,8 @@ impl Default for State {
 }
 
 impl State {
-    /// Applies one command. A rejection leaves the state as it was, but for an alarm and the
-    /// answer that its key keeps.
+    /// Applies one command. A rejected command changes nothing, except that it may raise an alarm
+    /// and store its response under its idempotency key.
     pub fn apply(&mut self, now: Moment, command: &Command) -> (Response, Vec<Effect>) {
         self.clock = self.clock.max(now.clock);
         let now = Moment { clock: self.clock, ..now };
@@ -221,7 +225,8 @@ impl State {
         }
     }
 
-    /// The answer of a keyed command: the one that its key has, or a new one.
+    /// Returns the stored response of a repeated idempotency key, or applies the command and stores
+    /// its response.
     fn repeat_or_decide(
         &mut self,
         now: Moment,
@@ -241,6 +246,7 @@ impl State {
 
     fn decide(&mut self, now: Moment, command: &Command) -> (Response, Vec<Effect>) {
         let versions = self.check_versions(&command.if_versions);
+        // Describe the affected objects before the change, for the audit diff.
         let old = self.concerned(&command.kind);
         match versions.and_then(|()| self.change(now, command)) {
             Ok((response, effects)) => {
@@ -248,6 +254,7 @@ impl State {
                 (amendment.map_or(response, Response::Amended), effects)
             }
             Err(rejection) => {
+                // A rejection carries no effects, so the event for its alarm is built here.
                 let effects = match rejection.concern() {
                     Concern::Broken(what) => self.raise_alarm(now.index, what),
                     Concern::Raised => self.alarms_of(now.index),
@@ -359,7 +366,7 @@ impl State {
                 self.end_member_change(now, *change_id, outcome);
                 Ok((Response::Done, Vec::new()))
             }
-            // That it stands in the log is all of it.
+            // The log entry itself is the audit record, so the state does not change.
             CommandKind::RecordRequests { .. } => Ok((Response::Done, Vec::new())),
             CommandKind::RaiseAlarm { agent_id, text } => {
                 let text = match agent_id {
@@ -412,7 +419,7 @@ impl State {
         self.agents.get_mut(id).map(Arc::make_mut)
     }
 
-    /// An image that does not move.
+    /// Returns an immutable view of the current state.
     #[must_use]
     pub fn freeze(&self) -> Frozen {
         Frozen(self.clone())

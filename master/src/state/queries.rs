@@ -1,5 +1,4 @@
-//! What can be asked of the state. All of it is cheap but where it says otherwise. Must not
-//! change anything. Next: `agents.rs`.
+//! Read-only access to the state. Lookups are cheap unless their documentation says otherwise.
 
 use std::sync::Arc;
 
@@ -21,175 +20,174 @@ use super::operations::transactions::{TransactionId, TransactionRecord};
 use super::{Alarm, Announcement, State};
 
 impl State {
-    /// The level that `apply` keeps to.
+    /// Returns the active feature level.
     #[must_use]
     pub const fn level(&self) -> u32 {
         self.level
     }
-    /// Name of the cluster, once formed.
+    /// Returns the cluster id, or `None` before the cluster is formed.
     #[must_use]
     pub const fn cluster_id(&self) -> Option<&ClusterId> {
         self.cluster_id.as_ref()
     }
-    /// Raised by every restore from a backup.
+    /// Returns the incarnation, which every restore from a backup increases.
     #[must_use]
     pub const fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
-    /// Whether it comes from a backup, and no leader has begun a new incarnation yet: agents may
-    /// hold more than it knows.
+    /// Returns whether the state was restored from a backup and no leader has started a new
+    /// incarnation yet. Agents may then hold resources that the state lacks.
     #[must_use]
     pub const fn is_restored(&self) -> bool {
         self.is_restored
     }
-    /// Says that it comes from a backup.
+    /// Marks the state as restored from a backup.
     pub fn mark_restored(&mut self) {
         self.is_restored = true;
-        // They were about other masters.
+        // These membership changes concerned the masters of the old cluster.
         self.member_operations = PersistentMap::default();
     }
-    /// Cluster time of the last entry.
+    /// Returns the cluster time of the last applied entry.
     #[must_use]
     pub const fn clock(&self) -> Timestamp {
         self.clock
     }
-    /// The last announced leader.
+    /// Returns the last announced leader.
     #[must_use]
     pub const fn leader(&self) -> Option<&Announcement> {
         self.leader.as_ref()
     }
-    /// The public address that a master announced when it last led.
+    /// Returns the public address that a master announced when it last led.
     #[must_use]
     pub fn advertised(&self, master_id: MasterId) -> Option<&str> {
         self.masters.get(&master_id).map(String::as_str)
     }
-    /// All agents on record, by id, whether somebody waits for them or not.
+    /// Returns all agents by id, including unreachable and unregistered ones.
     pub fn agents(&self) -> impl Iterator<Item = &Agent> {
         self.agents.values().map(Arc::as_ref)
     }
-    /// The same, for a reader that keeps some of them.
+    /// Like `agents`, but yields handles that the caller can keep.
     pub fn shared_agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
         self.agents.values()
     }
-    /// Agents whose resources are part of the cluster, by id.
+    /// Returns the agents that count towards cluster capacity, by id.
     pub fn counted_agents(&self) -> impl Iterator<Item = &Agent> {
         self.agents().filter(|agent| agent.is_counted())
     }
-    /// Unreachable agents, by id.
+    /// Returns the unreachable agents, by id.
     pub fn unreachable_agents(&self) -> impl Iterator<Item = &Agent> {
         self.agents().filter(|agent| agent.presence.unreachable_since().is_some())
     }
-    /// An agent that was given up.
+    /// Looks up an agent that was marked gone.
     #[must_use]
     pub fn gone_agent(&self, id: &AgentId) -> Option<&Gone> {
         self.gone.get(id).map(Arc::as_ref)
     }
-    /// Agents that were given up, oldest first.
+    /// Returns the agents that were marked gone, oldest first.
     pub fn gone_agents(&self) -> impl Iterator<Item = &Gone> {
         self.gone_order.values().filter_map(|id| self.gone_agent(id))
     }
-    /// An agent that was given up, by its work directory.
+    /// Looks up a gone agent by its work directory.
     #[must_use]
     pub fn gone_agent_of(&self, checkpoint_id: &CheckpointId) -> Option<&Gone> {
         self.gone_agent(self.gone_checkpoints.get(checkpoint_id)?)
     }
-    /// Number of agents on record.
+    /// Returns the number of agents, excluding gone and forgotten ones.
     #[must_use]
     pub fn agents_len(&self) -> usize {
         self.agents.len()
     }
-    /// An agent by its id.
+    /// Looks up an agent by id.
     #[must_use]
     pub fn agent(&self, id: &AgentId) -> Option<&Agent> {
         self.agents.get(id).map(Arc::as_ref)
     }
-    /// An agent for a reader that keeps it while the state moves on.
+    /// Like `agent`, but returns a handle that outlives later changes to the state.
     #[must_use]
     pub fn shared_agent(&self, id: &AgentId) -> Option<Arc<Agent>> {
         self.agents.get(id).cloned()
     }
-    /// An agent by its work directory.
+    /// Looks up an agent by its work directory.
     #[must_use]
     pub fn agent_of(&self, checkpoint_id: &CheckpointId) -> Option<&Agent> {
         self.agent(self.by_checkpoint.get(checkpoint_id)?)
     }
-    /// Operations that are pending or ended lately, by id. Launches are none of them.
+    /// Returns pending and recently settled operations by id, excluding launches.
     pub fn operations(&self) -> impl Iterator<Item = &OperationRecord> {
         self.operations.values().map(Arc::as_ref)
     }
-    /// An operation by its id.
+    /// Looks up an operation by id.
     #[must_use]
     pub fn operation(&self, id: &OperationId) -> Option<&OperationRecord> {
         self.operations.get(id).map(Arc::as_ref)
     }
-    /// An operation for a reader that keeps it while the state moves on.
+    /// Like `operation`, but returns a handle that outlives later changes to the state.
     #[must_use]
     pub fn shared_operation(&self, id: &OperationId) -> Option<Arc<OperationRecord>> {
         self.operations.get(id).cloned()
     }
-    /// Transactions with an operation on record, by id.
+    /// Returns the retained transactions, by id.
     pub fn transactions(&self) -> impl Iterator<Item = &TransactionRecord> {
         self.transactions.values().map(Arc::as_ref)
     }
-    /// A transaction by its id.
+    /// Looks up a transaction by id.
     #[must_use]
     pub fn transaction(&self, id: &TransactionId) -> Option<&TransactionRecord> {
         self.transactions.get(id).map(Arc::as_ref)
     }
-    /// Idempotency keys that are kept.
+    /// Returns the table of idempotency keys.
     #[must_use]
     pub const fn keys(&self) -> &KeyTable {
         &self.keys
     }
-    /// Orders that an agent has not confirmed, ascending. What effects ask to be sent can be
-    /// derived from here at any time.
+    /// Returns an agent's unconfirmed orders in sequence order. The leader can resend from here at
+    /// any time, so a lost `Effect::Order` does no harm.
     pub fn outstanding(&self, agent_id: &AgentId) -> impl Iterator<Item = Order> + '_ {
         self.agent(agent_id).into_iter().flat_map(|agent| agent.outstanding(Seq(0)))
     }
-    /// What an operator must look at, oldest first.
+    /// Returns the retained alarms, oldest first.
     pub fn alarms(&self) -> impl Iterator<Item = &Alarm> {
         self.alarms.iter()
     }
 }
 
-/// Frameworks and what is theirs.
+/// Frameworks and their tasks and operations.
 impl State {
-    /// Frameworks that are not removed, by id.
+    /// Returns the frameworks that have not been removed, by id.
     pub fn frameworks(&self) -> impl Iterator<Item = &Framework> {
         self.frameworks.values().map(Arc::as_ref)
     }
-    /// A framework that is not removed, by its id.
+    /// Looks up a framework that has not been removed.
     #[must_use]
     pub fn framework(&self, id: &FrameworkId) -> Option<&Framework> {
         self.frameworks.get(id).map(Arc::as_ref)
     }
-    /// A framework by its id, or as it ended, if it is one of the last that did.
+    /// Looks up a framework, including the recently removed ones.
     #[must_use]
     pub fn last_framework(&self, id: &FrameworkId) -> Option<&Framework> {
         let ended = || self.completed_frameworks.get(self.tombstones.get(id)?);
         self.frameworks.get(id).or_else(ended).map(Arc::as_ref)
     }
-    /// Whether a framework of this id was removed: it never comes back.
+    /// Returns whether this framework was removed. Its id can never be used again.
     #[must_use]
     pub fn removed_framework(&self, id: &FrameworkId) -> bool {
         self.tombstones.contains_key(id) || !self.frameworks.contains_key(id) && self.was_issued(id)
     }
-    /// The last removed frameworks as they ended, oldest first.
+    /// Returns the recently removed frameworks, oldest first.
     pub fn completed_frameworks(&self) -> impl Iterator<Item = &Framework> {
         self.completed_frameworks.values().map(Arc::as_ref)
     }
-    /// A task that is not forgotten: it lives, or its end is not acknowledged.
+    /// Looks up a task that is live or whose terminal status is unacknowledged.
     #[must_use]
     pub fn task(&self, framework_id: &FrameworkId, task_id: &TaskId) -> Option<&Task> {
         self.framework(framework_id)?.tasks.get(task_id).map(Arc::as_ref)
     }
-    /// What is asked of an agent beside its orders, after them: to end tasks whose end is
-    /// wanted and processes that are stopping, and to forget removed frameworks. Derived, at the
-    /// cost of a look at each of its tasks and orders.
+    /// Returns the instructions to send to an agent after its orders: kill tasks, stop processes
+    /// and shut down removed frameworks. Takes time linear in the agent's tasks and orders.
     pub fn instructions(&self, agent_id: &AgentId) -> impl Iterator<Item = Instruction> {
         self.agent(agent_id).map(|agent| self.asked_of(agent)).unwrap_or_default().into_iter()
     }
-    /// An operation by its framework's own name for it, until its end is acknowledged.
+    /// Looks up an operation by its framework-assigned id, until its final status is acknowledged.
     #[must_use]
     pub fn operation_of(
         &self,
@@ -198,8 +196,7 @@ impl State {
     ) -> Option<&OperationRecord> {
         self.operation(self.framework(framework_id)?.operations.get(own_id)?)
     }
-    /// How the framework's operations ended, as far as it has not acknowledged it: to be said
-    /// again.
+    /// Returns the final operation statuses that a framework has not acknowledged, for resending.
     pub fn feedback(&self, framework_id: &FrameworkId) -> impl Iterator<Item = OperationStatus> {
         let framework = self.framework(framework_id).into_iter();
         let records = framework.flat_map(|framework| framework.operations.values());

@@ -1,5 +1,5 @@
-//! What no command can bring about from outside: a broken invariant, and memories that are
-//! full. The states here are made by hand.
+//! Tests of cases that are impractical to reach through commands: a broken invariant and full
+//! tables. The tests modify the state directly.
 
 #[path = "../../benches/rig/mod.rs"]
 mod rig;
@@ -49,8 +49,8 @@ fn operate(id: &str, operation: Operation) -> CommandKind {
     rig::operate(agent_id(), id, operation)
 }
 
-/// A state in which the ports 5 to 10 exist twice: giving the reserved ones back would lose
-/// some of them. No command leads here.
+/// Returns a corrupt state in which ports 5 to 10 exist twice, so that unreserving would lose some
+/// of them. No command can produce it.
 pub(crate) fn corrupted() -> State {
     let mut log = Log::new(plain("ports:[1-10]"));
     log.apply(operate("1-1", reserve("ports:[1-10]")));
@@ -59,7 +59,7 @@ pub(crate) fn corrupted() -> State {
     log.state
 }
 
-/// The operation that breaks an invariant of [`corrupted`].
+/// Returns the operation that breaks an invariant of `corrupted`.
 pub(crate) fn breaking() -> Operation {
     unreserve("ports:[1-10]")
 }
@@ -88,14 +88,14 @@ fn broken_invariant_is_a_fault_and_changes_nothing() {
         assert!(log.state.agents().eq(before.agents()));
         assert!(log.state.operations().eq(before.operations()));
         assert!(log.state.transactions().eq(before.transactions()));
-        // The agent goes on: what breaks nothing is accepted.
+        // The agent still accepts operations that break nothing.
         let agent = log.state.agent(&agent_id()).unwrap();
         assert_eq!(agent.check(None, &unreserve("ports:[1-2]")), Ok(()));
     }
 }
 
-/// Ended operations beyond the limit are forgotten, the oldest first, pending ones never. A
-/// transaction goes with the last of its operations.
+/// Settled operations beyond the limit are evicted oldest first; pending ones never are. A
+/// transaction is evicted with its last operation.
 #[test]
 fn memory_of_operations_is_bounded() {
     let mut log = Log::new(plain("cpus:4"));
@@ -110,7 +110,7 @@ fn memory_of_operations_is_bounded() {
     log.apply(operate("1-2", unreserve("cpus:1")));
     log.apply(operate("1-3", unreserve("cpus:1")));
     log.confirm(2);
-    // As if so many others had ended since.
+    // Fill the table as if many other operations had settled since.
     let record = log.state.operation(&operation_id("1-1.1")).unwrap().clone();
     for number in 0..limits::SETTLED_OPERATIONS_MAX as u64 - 2 {
         let other = operation_id(format!("0-{number}"));
@@ -135,7 +135,7 @@ fn memory_of_operations_is_bounded() {
     assert_eq!(log.state.operations().count(), limits::SETTLED_OPERATIONS_MAX);
 }
 
-/// Kept outcomes are bounded by their size too, before their number is reached.
+/// Stored responses are limited by total size as well as by count.
 #[test]
 fn memory_of_outcomes_is_bounded() {
     let mut table = KeyTable::default();
@@ -162,7 +162,7 @@ fn memory_of_outcomes_is_bounded() {
     };
     let asked = command(CommandKind::RaiseAlarm { agent_id: Some(agent_id()), text });
     let bounds = &limits::KEYS_BEFORE_HARDENING;
-    // The size that counts is that of the outcome, not of the command.
+    // Only the size of the response counts, not that of the command.
     let looked = table.look_up(&name(0, &principal), &asked, bounds).unwrap();
     let Looked::Fresh(digest) = looked else { panic!("unknown key") };
     table.keep(now, name(0, &principal), digest, &response);
@@ -192,14 +192,14 @@ fn memory_of_outcomes_is_bounded() {
         }
         other => panic!("{other:?}"),
     }
-    assert!(table.look_up(&name(number, &None), &asked, bounds).is_ok(), "others go on");
+    assert!(table.look_up(&name(number, &None), &asked, bounds).is_ok(), "other callers still fit");
     assert!(
         table.look_up(&name(1, &principal), &asked, bounds).is_ok(),
-        "what is kept is repeated"
+        "a stored key is still answered"
     );
 }
 
-/// A hundred thousand records are kept; each once kept the entries that its operation had touched.
+/// The state retains 100,000 settled records, so none may reference entries of the agent's total.
 #[test]
 fn finished_operation_holds_nothing_of_the_total() {
     let mut log = Log::new(plain("disk:64"));
@@ -232,8 +232,9 @@ fn like_agents_keep_what_they_declare_once() {
     }
 }
 
-/// Goal S6 rests on these: the allocator rounds each record up to a class of sizes, and a word more
-/// costs up to a quarter. `benches/memory.rs` and `holdfast bench agents` measure the whole.
+/// Memory use at scale depends on these sizes: the allocator rounds each record up to a size class,
+/// so one more word can cost 25 %. `benches/memory.rs` and `holdfast bench agents` measure the
+/// total.
 #[test]
 fn records_stay_in_their_classes_of_sizes() {
     use resources::resource::{Disk, Reservation, Resource};
@@ -243,7 +244,7 @@ fn records_stay_in_their_classes_of_sizes() {
         ("resource", size_of::<Resource>() + word, 80),
         ("stack", size_of::<Reservation>() + word, 80),
         ("volume", size_of::<Disk>() + 2 * word, 96),
-        ("place in a set", size_of::<resources::set::Resources>(), 32),
+        ("resource set", size_of::<resources::set::Resources>(), 32),
         ("task", size_of::<super::Task>() + 2 * word, 112),
         ("agent", size_of::<super::Agent>() + 2 * word, 512),
     ];

@@ -1,27 +1,28 @@
-//! Scripts of the allocator. The script plays the leader: it tells what agents have and what
-//! frameworks want, and says what becomes of each offer.
+//! Runs the allocator's golden scripts. A script takes the leader's role: it describes agents and
+//! frameworks, and decides the outcome of each offer.
 //!
 //! ```text
 //! settings [min=ALTERNATIVES] [region=NAME] [whitelist=HOSTS] [gpus=all] [unfair=KINDS]
 //! agent A LIST [host=H] [region=R] [zone=Z] [attributes=NAME:TEXT,…] [flat]
-//! total A LIST [unconfirmed=LIST]      what it has now
-//! use A F ROLE LIST|none               what tasks of one framework use, now
-//! on A · off A · remove A              may be offered, may not, is gone
+//! total A LIST [unconfirmed=LIST]      sets the agent's total
+//! use A F ROLE LIST|none               sets the usage of one framework's tasks
+//! on A · off A · remove A              activates, deactivates or removes an agent
 //! framework F ROLES [suppressed=ROLES] [can=CAPABILITIES] [min=ROLE=ALTERNATIVES]
-//!   [want=ROLE=GROUPS]
-//! come F · go F · end F                connected, disconnected, removed
+//!     [want=ROLE=GROUPS]
+//! come F · go F · end F                connects, disconnects or removes a framework
 //! revive F [ROLES] · suppress F [ROLES]
-//! run [SECONDS]                        time passes, then a run; numbers the offers it makes
-//! decline O [refuse=SECONDS]           back, with a refusal of 5 s if not said
-//! release O                            back
-//! refuse O LIST refuse=SECONDS         a refusal alone
+//! run [SECONDS]                        advances time, allocates and numbers the offers
+//! decline O [refuse=SECONDS]           returns an offer with a filter, 5 s by default
+//! release O                            returns an offer without a filter
+//! refuse O LIST refuse=SECONDS         adds only a filter
 //! quota ROLE [guarantee=…] [limit=…] · weight ROLE MILLIONTHS
 //! recover N · free A · share ROLE
-//! why F                                what it would get of each agent, and why it is nothing
+//! why F                                explains what each agent would offer, or why nothing
 //! ```
-//! Whoever is offered something in a run would have got something just before it, by `why`.
-//! A revocable resource ends with `{REV}`. GROUPS: constraints joined by `&`, groups by `|`;
-//! `rack`, `!rack`, `rack:r1`, `rack!r1`, `rack~PATTERN`, `rack!~PATTERN`; `@host`, `@region`.
+//!
+//! Every run checks that `why` predicted each of its offers. A revocable resource ends with
+//! `{REV}`. GROUPS are constraints joined by `&` and groups joined by `|`: `rack`, `!rack`,
+//! `rack:r1`, `rack!r1`, `rack~PATTERN`, `rack!~PATTERN`, `@host`, `@region`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -317,7 +318,7 @@ impl Play {
                 let key = (&allocation.framework_id, &allocation.role, &part.agent_id);
                 let is_foreseen =
                     foreseen.iter().any(|(id, role, agent_id)| (id, role, agent_id) == key);
-                assert!(is_foreseen, "nobody said why {key:?} gets something");
+                assert!(is_foreseen, "`explain` did not predict the offer {key:?}");
                 let offer = Offer {
                     framework_id: allocation.framework_id.clone(),
                     role: allocation.role.clone(),
@@ -348,7 +349,7 @@ impl Play {
         self.allocator.explain(framework_id, &agents, self.now)
     }
 
-    /// Who would get something of which agent.
+    /// Predicts which frameworks and roles would get an offer from which agents.
     fn foresee(&mut self) -> Vec<(FrameworkId, Role, AgentId)> {
         let mut foreseen = Vec::new();
         for framework_id in self.frameworks.clone() {
@@ -383,7 +384,7 @@ impl Play {
     }
 }
 
-/// A finding on one line.
+/// Formats a finding on one line.
 fn line(finding: &Finding) -> String {
     let agent = finding.agent_id.as_ref().map_or("everywhere", AgentId::as_str);
     let head = format!("{agent} as {}", finding.role);

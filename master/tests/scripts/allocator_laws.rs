@@ -1,6 +1,6 @@
-//! Laws of the allocator against a naive account of every offer: nothing goes out twice, what
-//! comes back is free again, no reservation reaches another role, and what nobody took is taken
-//! as soon as somebody may.
+//! Property tests of the allocator against a simple record of all offers: nothing is offered twice,
+//! returned resources are free again, no reservation reaches another role, and free resources are
+//! offered as soon as a framework may have them.
 
 use std::time::Duration;
 
@@ -27,13 +27,13 @@ const ROLES: [&str; 4] = ["ads", "eng", "eng/web", "*"];
 #[derive(Debug, Clone)]
 enum Step {
     Run,
-    /// An offer comes back, declined for so many seconds.
+    /// Decline an offer with a filter of this many seconds.
     Decline(usize, u64),
-    /// An offer becomes a task.
+    /// Launch a task on an offer.
     Use(usize),
-    /// All tasks of an agent end.
+    /// End all tasks of an agent.
     End(usize),
-    /// An agent's resources are confirmed only in part.
+    /// Confirm all of an agent's resources, or leave its reservations unconfirmed.
     Confirm(usize, bool),
     Suppress(usize),
     Revive(usize),
@@ -210,7 +210,7 @@ impl World {
         }
     }
 
-    /// Used, offered and free make up the total of each agent, and no more.
+    /// Checks that used, offered and free resources add up to each agent's total.
     fn check(&mut self) {
         for agent in 0..AGENTS.len() {
             let own = &self.agents[agent];
@@ -226,7 +226,7 @@ impl World {
             let free = unshared(&self.allocator.free(&agent_id(agent)));
             sum.add_all(&free);
             if is_over {
-                // Offers were out when a part of the agent became unconfirmed.
+                // Offers were outstanding when part of the agent became unconfirmed.
                 assert!(!own.unconfirmed.is_empty());
             } else {
                 assert_eq!(sum, unshared(&self.agents[agent].total), "agent {agent}");
@@ -234,8 +234,8 @@ impl World {
         }
     }
 
-    /// After a run nobody takes anything that is left: what the run passed over, because
-    /// nothing had changed there, was rightly passed over.
+    /// Checks that forcing every agent to be revisited yields no more offers, so the run was right
+    /// to skip unchanged agents.
     fn nothing_more_is_wanted(&mut self) {
         for agent in (0..AGENTS.len()).filter(|agent| self.is_up[*agent]) {
             for standing in [Standing::Inactive, Standing::Active] {
@@ -244,7 +244,7 @@ impl World {
         }
         let again = self.allocator.allocate(self.now);
         for part in again.iter().flat_map(|allocation| &allocation.parts) {
-            // A shared volume alone may go to one more framework.
+            // Only a shared volume may be offered to another framework.
             assert!(part.resources.iter().any(|resource| resource.shared), "{part:?}");
         }
         self.note(again);
@@ -260,8 +260,7 @@ proptest! {
         for step in &steps {
             world.play(step);
         }
-        // Everything ends: then everything is free, and a revived cluster gives all of it that
-        // can go out.
+        // After all offers and tasks end, everything is free and is offered again.
         while !world.offers.is_empty() {
             world.play(&Step::Decline(0, 0));
         }
@@ -280,13 +279,13 @@ proptest! {
         }
         world.run();
         for agent in 0..AGENTS.len() {
-            // A disk that is left alone is no offer.
+            // Leftover disk without CPU or memory is not offered.
             let free = world.allocator.free(&agent_id(agent));
             prop_assert!(free.scalar("cpus").or(free.scalar("mem")).is_none(), "{}", free);
         }
     }
 
-    /// The same calls give the same answers.
+    /// The same calls produce the same offers.
     #[test]
     fn runs_are_deterministic(steps in prop::collection::vec(step(), 1..40)) {
         let play = || {
@@ -299,7 +298,7 @@ proptest! {
         prop_assert_eq!(play(), play());
     }
 
-    /// Equal agents go to equal frameworks in equal numbers, and by weight to others.
+    /// Identical agents are divided among frameworks in proportion to their weights.
     #[test]
     fn shares_follow_weights(frameworks in 1usize..6, each in 1usize..20, weight in 1u64..5) {
         let mut allocator = Allocator::new(Settings::default());

@@ -1,6 +1,6 @@
-//! F04: after a failover agents, frameworks and statuses arrive in any order, each at its own
-//! time, some of them twice. Whatever the order, the leader ends with all of them: nothing is
-//! lost, nothing is there twice, and no alarm is raised. A failing seed is printed.
+//! F04: after a failover, agents, frameworks and status updates arrive in any order, some of them
+//! twice. In every order, the leader must end with nothing lost, nothing duplicated and no alarm. A
+//! failure prints its seed.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +18,8 @@ const SEEDS: u64 = 500;
 const AGENTS: usize = 5;
 const FRAMEWORKS: usize = 3;
 
-/// A cluster before the leader died: each framework has a task on each agent, each of which has
-/// reported and confirmed, and a reservation that nobody has confirmed.
+/// Builds the cluster before the failover. Each framework has a confirmed, running task on each
+/// agent, and each agent has an unconfirmed reservation.
 fn before() -> Vec<String> {
     let mut lines = vec!["form c".to_owned()];
     lines.extend((0..AGENTS).map(|agent| format!("register w{agent} declares=cpus:8;disk:100")));
@@ -40,7 +40,7 @@ fn before() -> Vec<String> {
     lines.iter().map(|line| format!("state {line}")).collect()
 }
 
-/// What an agent says, in order; now and then over a second stream, because the first one broke.
+/// Returns one agent's messages in order, sometimes with a reconnect on a second stream.
 fn agent(number: usize, random: &mut StdRng) -> Vec<String> {
     let held = "cpus:8;disk:100";
     let tasks: Vec<String> =
@@ -98,7 +98,7 @@ fn arrive(seed: u64) {
         let open: Vec<usize> = (0..ways.len()).filter(|way| ways[*way].len() > 0).collect();
         let Some(way) = open.choose(&mut random) else { break };
         let line = ways[*way].next().unwrap();
-        // What a stream says before its registration is decided is not expected from it.
+        // A real peer sends nothing more until its registration is committed.
         if !line.starts_with("open") && !line.starts_with("register") {
             play.line("commit");
         }

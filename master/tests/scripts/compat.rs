@@ -1,6 +1,6 @@
-//! Log entries and snapshots are read for ever: bytes that an older program wrote decode to the
-//! same values. A new variant adds a line here; an old line never changes.
-//! `HOLDFAST_RECORD=1` writes missing files only.
+//! Checks that log entries and snapshots from older builds still decode to the same values. A new
+//! variant adds a line here; an existing line never changes. `HOLDFAST_RECORD=1` writes only
+//! missing files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use master::state::{Moment, State};
 use resources::types::id::LogIndex;
 use resources::types::time::Timestamp;
 
-/// One command of each kind, as the state scripts write them.
+/// The basic commands, in the notation of the state scripts.
 const COMMANDS: [&str; 10] = [
     "form c",
     "office 1 127.0.0.1:5050 2",
@@ -38,7 +38,7 @@ fn golden(name: &str, written: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
     fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// What came later: keys, conditions, transactions. Numbered on from the first ones.
+/// Resizing, keys, preconditions and transactions. The file numbers continue from `COMMANDS`.
 const LATER: [&str; 5] = [
     "grow c-S0 3-1 disk:10@=eng@eng/web~ops#v1 by=disk:1@=eng@eng/web~ops",
     "shrink c-S0 3-2 disk:11@=eng@eng/web~ops#v1 by=0.5",
@@ -67,7 +67,7 @@ const FRAMEWORKS: [&str; 13] = [
     "register w1 declares=cpus:4 applied=2 tasks=c-0000/t1:TASK_RUNNING executors=c-0000/e2",
 ];
 
-/// The life of agents.
+/// The agent lifecycle.
 const AGENTS: [&str; 9] = [
     "depart c-S0@80 c-S1@90",
     "return c-S0 epoch=3",
@@ -97,7 +97,7 @@ fn check_commands<'a>(series: &str, commands: impl Iterator<Item = &'a &'a str>)
     }
 }
 
-/// Rules for the whole cluster.
+/// Cluster-wide rules.
 const RULES: [&str; 7] = [
     "quota ads guarantee=cpus:1.5;mem:512 limit=cpus:2;mem:0 | web as=ops key=k4",
     "quota ads guarantee=cpus:1 limit=cpus:1 force=yes prior=without",
@@ -113,7 +113,7 @@ fn rules_of_version_1() {
     check_commands("rule-1", RULES.iter());
 }
 
-/// What operators choose for agents that differ, and masters that were restored.
+/// Agent reconciliation, and a restore from a backup.
 const RECONCILED: [&str; 3] = [
     "diverge c-S0 foreign=cpus:1@web missing=disk:10@ads#v2 applied=7 holds=cpus:4",
     "reconcile c-S0 applied=7 holds=cpus:4 adopt=cpus:1@web forget=disk:10@ads \
@@ -126,14 +126,14 @@ fn reconciling_commands_of_version_1() {
     check_commands("reconciled-1", RECONCILED.iter());
 }
 
-/// Features that came later.
+/// The command that raises the feature level.
 #[test]
 fn levels_of_version_1() {
     check_commands("level-1", ["raise 2"].iter());
 }
 
-/// An agent whose disk was restored, with what differs on record, and one that has not heard yet
-/// of a choice.
+/// Covers a regressed agent with recorded differences, and one that has not yet learned of its
+/// reconciliation.
 #[test]
 fn snapshot_with_differences() {
     let commands = [
@@ -160,7 +160,7 @@ fn forgetting_commands_of_version_1() {
     check_commands("forgotten-1", FORGOTTEN.iter());
 }
 
-/// Two agents that are forgotten, one of which has had orders.
+/// Covers two garbage-collected agents, one of which had orders.
 #[test]
 fn snapshot_with_forgotten_agents() {
     let commands = [
@@ -220,7 +220,7 @@ fn tenure_of_version_1() {
     check_snapshot("snapshot-1-tenure.msgpack", &[&before[..], &TENURE].concat());
 }
 
-/// Changes of the members.
+/// Membership changes.
 const MEMBERS: [&str; 7] = [
     "server add 4 h4:6050 as=ops key=k1",
     "server done 1",
@@ -238,7 +238,7 @@ fn members_of_version_1() {
     check_snapshot("snapshot-1-members.msgpack", &[&before[..], &MEMBERS].concat());
 }
 
-/// Applies the commands from the beginning; the snapshot of that is the golden one.
+/// Applies the commands to an empty state and compares its snapshot with the golden file.
 fn check_snapshot(name: &str, commands: &[&str]) {
     let mut state = State::default();
     for (text, index) in commands.iter().zip(1..) {
@@ -249,7 +249,7 @@ fn check_snapshot(name: &str, commands: &[&str]) {
     let written = || codec::chunks(&state.freeze()).flatten().collect();
     let bytes = golden(name, written);
     assert_eq!(codec::thaw(std::iter::once(bytes.clone())).unwrap(), state);
-    // The same state gives the same bytes: replicas compare them.
+    // Encoding must be deterministic, because replicas compare the bytes.
     assert_eq!(written(), bytes);
 }
 
@@ -258,7 +258,7 @@ fn snapshot_of_version_1() {
     check_snapshot("snapshot-1.msgpack", &COMMANDS);
 }
 
-/// A transaction on its way, and keys of accepted, refused and unknown kind.
+/// Covers a pending transaction, and the keys of accepted and rejected commands.
 #[test]
 fn snapshot_with_transactions_and_keys() {
     let commands = [
@@ -273,8 +273,8 @@ fn snapshot_with_transactions_and_keys() {
     check_snapshot("snapshot-1-keys.msgpack", &commands);
 }
 
-/// Live and removed frameworks, tasks in each of their states, executors, and operations whose
-/// end is and is not acknowledged.
+/// Covers live and removed frameworks, tasks in each state, executors, and acknowledged and
+/// unacknowledged operations.
 #[test]
 fn snapshot_with_frameworks() {
     let commands = [
@@ -311,7 +311,7 @@ fn snapshot_with_rules() {
     check_snapshot("snapshot-1-rules.msgpack", &commands);
 }
 
-/// Agents in each presence and activation, and a gone one with what it held.
+/// Covers agents in each presence and activation state, and a gone agent with its resources.
 #[test]
 fn snapshot_with_the_life_of_agents() {
     let commands = [
@@ -339,7 +339,7 @@ fn snapshot_with_the_life_of_agents() {
     check_snapshot("snapshot-1-agents.msgpack", &commands);
 }
 
-/// Machines that drain and one that is down.
+/// Covers draining machines and one that is down.
 #[test]
 fn snapshot_with_maintenance() {
     let commands = ["form c", "maintain h1 h2 from=1000 for=500 | h3 from=2000", "down h1"];

@@ -1,5 +1,5 @@
-//! Log entries and snapshots as a broken disk gives them: none makes a master panic or ask for
-//! memory without bound, and a state that is taken for one is whole.
+//! Fuzzes decoding with corrupted log entries and snapshots. None may cause a panic or unbounded
+//! allocation, and any state that decodes must survive a snapshot round trip.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use resources::types::time::Timestamp;
 
 use crate::damage::{bounded, config, damaged};
 
-/// The golden files whose names begin so.
+/// Reads the golden files whose names start with `series`.
 fn golden(series: &str) -> Vec<Vec<u8>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts/compat");
     let mut paths: Vec<_> =
@@ -30,7 +30,7 @@ fn state() -> State {
 proptest! {
     #![proptest_config(config())]
 
-    /// What can be read can be applied, whatever it asks for, and leaves a state that can be kept.
+    /// Any command that decodes can be applied, and the resulting state survives a snapshot.
     #[test]
     fn commands(bytes in damaged(golden("command-"))) {
         bounded(|| {

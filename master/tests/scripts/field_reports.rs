@@ -1,5 +1,5 @@
-//! Field reports that no golden script shows well: amounts near the limits of their type, and the
-//! help that every kind of refusal gives. The others are the scripts `r01_…` to `v15_…`.
+//! Field reports that do not suit a golden script: amounts near the limits of their type, and the
+//! details of every rejection. The others are the scripts `r01_…` to `v15_…`.
 
 use resources::cluster::machine::MachineId;
 use resources::operation::Operation;
@@ -18,7 +18,7 @@ use super::lines::command;
 use super::lines::notation::list;
 use super::state::Play;
 
-/// R05: the largest amounts that there are never overflow, and never become something else.
+/// R05: extreme amounts are rejected without overflow and without changing the state.
 #[test]
 fn r05_largest_amounts_are_refused() {
     let mut play = Play::default();
@@ -80,7 +80,7 @@ fn registrations() -> Vec<RegistrationRefusal> {
     ]
 }
 
-/// Tasks in the way, what frameworks may not do, and what roles may not have.
+/// Returns rejections for blocking tasks, frameworks, quota and maintenance.
 fn about_frameworks() -> Vec<Rejection> {
     let milli = Scalar::from_milli;
     let agent_id = || AgentId::parse("c-S0").unwrap();
@@ -134,7 +134,7 @@ fn about_frameworks() -> Vec<Rejection> {
     refusals
 }
 
-/// One of each kind, and each registration's.
+/// Returns a rejection of each kind, both alone and inside a transaction.
 fn refusals() -> Vec<Rejection> {
     let agent_id = || AgentId::parse("c-S0").unwrap();
     let cluster_id = || ClusterId::parse("c").unwrap();
@@ -207,8 +207,8 @@ fn refusals() -> Vec<Rejection> {
     plain.iter().map(member).chain(plain.iter().cloned()).collect()
 }
 
-/// U02: each refusal names its object, what was wanted and is there, what stands in the way, and
-/// the next step in one sentence.
+/// U02: each rejection names its object, the requested and available amounts, the blockers, and the
+/// next step in one sentence.
 #[test]
 fn u02_every_refusal_helps() {
     let refusals = refusals();
@@ -220,7 +220,7 @@ fn u02_every_refusal_helps() {
         let starts_upper = hint.chars().next().is_some_and(char::is_uppercase);
         assert!(starts_upper && !hint.ends_with('.') && hint.len() > 15, "{message}: {hint}");
         assert!(!hint.to_lowercase().contains("destroy"), "{message}: {hint}");
-        // What is about an agent names it, everywhere.
+        // A rejection that concerns an agent names it.
         if let Some(agent_id) = rejection.agent_id() {
             assert!(rejection.object().contains(agent_id.as_str()), "{message}");
         }
@@ -248,7 +248,7 @@ fn u02_every_refusal_helps() {
             assert_eq!(rejection.blocked_by().len(), blocking);
             assert_eq!(rejection.wanted().len(), wanted.len());
         }
-        // What is kept under a key is what the state decided.
+        // Wrapping a rejection in a transaction does not change how it is classified.
         assert_eq!(rejection.is_kept_under_key(), rejection.root().is_kept_under_key());
         assert_eq!(rejection.is_retryable(), rejection.root().is_retryable());
     }

@@ -1,9 +1,15 @@
-//! Golden scripts of the pure parts: one scenario a file in `testscripts/`, prose on top,
-//! commands, `---`, then everything that comes out. `HOLDFAST_RECORD=1 cargo test -p
-//! holdfast-master --test scripts` writes what comes out; re-record only what you can explain.
-//! Reading order: `notation.rs`, `lines.rs`, `agents.rs`, `schedulers.rs`, `tenure.rs`, `state.rs`,
-//! `allocator.rs`, `allocator_laws.rs`, `leader.rs`, `model.rs`, `machine.rs`, `arrivals.rs`,
-//! `reports.rs`, `compat.rs`, `damaged.rs`.
+//! Golden-script and property tests of the state machine, the leader core and the allocator.
+//!
+//! Each file in `testscripts/` is one scenario: a description, then blocks of commands, each
+//! followed by `---` and the expected output. `HOLDFAST_RECORD=1 cargo test -p holdfast-master
+//! --test scripts` rewrites the output; re-record only changes that you can explain.
+//!
+//! - `lines/`: parses script lines into commands
+//! - `state.rs`, `leader/`, `allocator.rs`: the script runners
+//! - `model.rs`, `machine/`, `allocator_laws.rs`: property tests against reference models
+//! - `arrival_order.rs`: failover with messages in random order
+//! - `field_reports.rs`: field reports that do not suit a script
+//! - `compat.rs`, `damaged.rs`: decoding of old and corrupt log entries and snapshots
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
 mod allocator;
@@ -23,8 +29,7 @@ mod state;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Runs every script of `folder` with a fresh `play` each: one line of a script in, what comes
-/// out.
+/// Runs every script in `folder` with a fresh runner, which maps a script line to its output.
 fn run_all<P: FnMut(&str) -> Vec<String>>(folder: &str, fresh: impl Fn() -> P) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts").join(folder);
     let mut scripts: Vec<PathBuf> =
@@ -48,7 +53,7 @@ fn run_all<P: FnMut(&str) -> Vec<String>>(folder: &str, fresh: impl Fn() -> P) {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The script as it would be recorded: prose and commands as they stand, output as it comes.
+/// Runs a script and returns it with the actual output in place of the expected output.
 fn play_script(script: &str, mut play: impl FnMut(&str) -> Vec<String>) -> String {
     let mut played = Vec::new();
     for block in script.trim_end().split("\n\n") {

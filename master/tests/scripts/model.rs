@@ -1,7 +1,7 @@
-//! The state against a naive model: an agent that carries out its orders late, fails CREATEs
-//! now and then, reports in part, and comes back with what was not acknowledged. Whatever the
-//! interleaving, the total is what a fold of everything that has not failed gives, and both
-//! sides end with the same resources.
+//! Property test of the state against a simulated agent that executes orders late, fails some
+//! CREATEs, reports in part and re-registers with unacknowledged outcomes. In every interleaving,
+//! the total equals the fold of all orders that have not failed, and both sides end with the same
+//! resources.
 
 use std::collections::BTreeMap;
 
@@ -20,15 +20,15 @@ use super::lines::notation::list;
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// An operator asks, with one of a few operations that often need each other.
+    /// An operator requests one of a few operations that often depend on each other.
     Ask(u8),
-    /// The agent carries out its next order; a CREATE fails if so.
+    /// The agent executes its next order. If `fails` is set, a CREATE fails.
     CarryOut { fails: bool },
-    /// It reports what it has carried out.
+    /// The agent reports its executed orders.
     Report,
-    /// It comes back on a new stream.
+    /// The agent re-registers on a new stream.
     Return,
-    /// The state goes through a snapshot.
+    /// The state is encoded and decoded.
     Snapshot,
 }
 
@@ -73,9 +73,9 @@ const DECLARED: &str = "cpus:4;disk:100";
 struct Play {
     state: State,
     index: u64,
-    /// Every order ever given, and whether it failed on the agent.
+    /// Every issued order, with its outcome on the agent.
     orders: Vec<(OperationId, Operation, Option<Outcome>)>,
-    /// What the agent holds.
+    /// The resources on the agent's disk.
     held: Resources,
     acknowledged: usize,
 }
@@ -217,7 +217,7 @@ impl Play {
         assert!(matches!(response, Response::Registered { .. }), "{response}");
     }
 
-    /// Everything that is not known to have failed, folded from the beginning.
+    /// Folds all orders that are not known to have failed, from the start.
     fn expected(&self) -> Resources {
         let mut total: Resources = list(DECLARED).into_iter().collect();
         for (operation_id, operation, _) in &self.orders {
@@ -258,7 +258,7 @@ proptest! {
         prop_assert!(agent.pending.is_empty());
     }
 
-    /// Bytes that are no snapshot are refused, whatever they are.
+    /// Truncated snapshots are rejected, and corrupted ones cause no panic.
     #[test]
     fn damaged_snapshots_are_refused(
         steps in prop::collection::vec(step(), 0..30),
@@ -276,7 +276,7 @@ proptest! {
             bytes.truncate(at);
             prop_assert!(codec::thaw(std::iter::once(bytes)).is_err());
         } else {
-            // Damage inside a text may pass here; checksums of the store catch it. No panic.
+            // Corruption inside a string may go unnoticed here; the store's checksums catch it.
             bytes[at] ^= damage;
             drop(codec::thaw(std::iter::once(bytes)));
         }

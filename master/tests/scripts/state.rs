@@ -1,22 +1,24 @@
-//! Scripts of the replicated state. Commands are those of `lines.rs`, and
+//! Runs the golden scripts of the replicated state. They use the commands in `lines/`, and these:
 //!
 //! ```text
 //! show AGENT · reservations AGENT · operations · transactions · alarms · keys
 //! frameworks · tasks FRAMEWORK · feedback FRAMEWORK · instructions AGENT
-//! completed FRAMEWORK        how many completed tasks of it are kept, and which
-//! use AGENT                  what is used, by whom, and what is not confirmed
-//! compare WORKDIR …          what the registration would come to, without writing it
-//! help                       what the last refusal tells its reader
-//! try AGENT VERB LIST | …    a dry run; of a transaction when there is more than one
-//! why AGENT VERB LIST | …    the same for every agent, whatever AGENT says
-//! pass SECONDS               cluster time passes
-//! trash AGENT                volumes in the trash, and until when they can be restored
-//! quotas · weights           what is on record, and what roles with quota consume
-//! machines                   which are scheduled, and which of them are down
-//! repeat N COMMAND           `#` counts from 1; shows the last answer
+//! completed FRAMEWORK        the number and range of retained completed tasks
+//! use AGENT                  used resources by framework, and unconfirmed resources
+//! compare WORKDIR …          the outcome of a registration, without applying it
+//! help                       the details and hint of the last rejection
+//! try AGENT VERB LIST | …    a dry run; several operations form a transaction
+//! why AGENT VERB LIST | …    the same on every agent; AGENT is ignored
+//! pass SECONDS               advances cluster time
+//! trash AGENT                trashed volumes and their deadlines
+//! quotas · weights           the settings, and the consumption of roles with quota
+//! machines                   scheduled machines, and whether they are down
+//! repeat N COMMAND           `#` counts from 1; shows the last response
 //! ```
-//! After every line: the total is the fold, quantities are what the agent declares, what is
-//! used is there, the snapshot thaws to the same state, and a dry run says what `apply` does.
+//!
+//! After every command, the runner checks that the total equals the fold, quantities match the
+//! declared resources, used resources exist, a snapshot round-trips, and the early check agrees
+//! with `apply`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -47,7 +49,7 @@ fn state() {
     });
 }
 
-/// The snapshot's rows after 100 and after 300 frameworks came and went.
+/// Returns the number of snapshot rows after 100 and after 300 frameworks were added and removed.
 fn rows_after_framework_churn(level: u32) -> [usize; 2] {
     let mut play = Play::default();
     play.line("form c");
@@ -177,7 +179,7 @@ impl Play {
                     if matches!(rejection.root(), Rejection::DuplicateOperation { .. })
             );
             let refused = matches!(response, Response::Rejected(_));
-            assert!(foreseen.is_err() == refused || is_duplicate, "the early check says otherwise");
+            assert!(foreseen.is_err() == refused || is_duplicate, "the early check disagrees");
         }
         if let Response::Rejected(rejection) = &response {
             self.refused = Some(rejection.clone());
@@ -285,8 +287,8 @@ impl Play {
         quotas.collect()
     }
 
-    /// Consumption is what is reserved for a role or below it, and what is used there of the
-    /// rest.
+    /// Recomputes consumption: a role's and its subroles' reservations, plus their unreserved
+    /// usage.
     fn check_consumption(&self) {
         let at = |role: &Role, top: &Role| role == top || role.is_strict_subrole_of(top);
         let tops: BTreeSet<Role> = self
@@ -375,7 +377,7 @@ impl Play {
             for (used, count) in agent.used.entries() {
                 let count = if used.shared { 1 } else { count };
                 let used: Resources = vec![(used.clone(), count)].into();
-                assert!(agent.total.contains(&used), "{used} is used and not there");
+                assert!(agent.total.contains(&used), "{used} is used but not in the total");
             }
         }
         self.check_consumption();
@@ -384,7 +386,7 @@ impl Play {
     }
 }
 
-/// What the leader would ask the state before it proposes the command.
+/// Returns the request that the leader would check before proposing this command.
 fn asked(command: &Command) -> Option<Asked<'_>> {
     let (operations, together) = match &command.kind {
         CommandKind::Operate { agent_id, operation, .. } => {

@@ -1,7 +1,6 @@
-//! Whether an agent is to be used: deactivated and draining agents are offered to nobody, and
-//! the tasks of a draining one end. The word of an operator: it outlives leaders, and the
-//! agent's absence. A draining agent needs no word of it: the leader asks for the end of each
-//! task. Next: `gone.rs`.
+//! Deactivation and draining of agents. Neither kind of agent is offered, and the tasks of a
+//! draining agent are killed. The setting survives leader changes and agent outages. The agent does
+//! not know of the drain: it only receives a kill for each task.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,35 +17,35 @@ use crate::state::command::{Change, Effect, Response};
 use crate::state::frameworks::tasks::{KillRequest, Task, TaskName};
 use crate::state::{Moment, State};
 
-/// Whether an agent is to be used.
+/// Whether an agent's resources are offered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Activation {
-    /// It is.
+    /// The agent is offered.
     #[default]
     Active,
-    /// It is not offered; what runs there goes on.
+    /// The agent is not offered, but its tasks keep running.
     Deactivated,
-    /// It is not offered, and its tasks are being ended.
+    /// The agent is not offered, and its tasks are being killed.
     Draining(Drain),
-    /// It was drained: nothing runs there.
+    /// The drain is complete and no task is left.
     Drained(Drain),
 }
 
-/// How an agent is drained.
+/// Parameters of a drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
-    /// How long a task may take to end by itself, at most; its own policy when none.
+    /// Upper bound on each task's kill grace period. `None` leaves it to the task's kill policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_grace: Option<Duration>,
-    /// Whether it is marked gone once nothing is left.
+    /// Whether to mark the agent gone when the drain completes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mark_gone: bool,
-    /// Wall time, for display.
+    /// Wall time at which the drain started, for display.
     pub since: Timestamp,
 }
 
 impl Activation {
-    /// Whether it is offered.
+    /// Returns whether the agent is offered.
     #[must_use]
     pub const fn is_active(&self) -> bool {
         match self {
@@ -54,7 +53,7 @@ impl Activation {
             Self::Deactivated | Self::Draining(_) | Self::Drained(_) => false,
         }
     }
-    /// How it is or was drained.
+    /// Returns the parameters of the running or completed drain.
     #[must_use]
     pub const fn drain(&self) -> Option<Drain> {
         match self {
@@ -79,8 +78,8 @@ impl fmt::Display for Activation {
 }
 
 impl Agent {
-    /// Whether a drain of it has come to its end: it is there, no task is left, not even one
-    /// that is stopping or whose end its framework has not acknowledged, and no order is open.
+    /// Returns whether a running drain can complete: the agent is present and has no pending order
+    /// and no task, not even a stopping or unacknowledged one.
     #[must_use]
     pub fn is_empty_to_drain(&self) -> bool {
         let is_draining = matches!(self.activation, Activation::Draining(_));
@@ -91,7 +90,7 @@ impl Agent {
             && self.pending.values().all(|record| record.is_settled())
     }
 
-    /// The kills that hold stopping tasks to the grace period of a drain. A task that was asked
+    /// Returns kills that apply a drain's grace period to stopping tasks. A task that was killed
     /// before ends at the earlier of its two deadlines.
     pub(crate) fn hurry_stopping(&self) -> impl Iterator<Item = Instruction> {
         let grace = self.activation.drain().and_then(|drain| drain.max_grace);
@@ -102,7 +101,7 @@ impl Agent {
 }
 
 impl State {
-    /// No new offers of it; it stays drained if it was.
+    /// Stops offering an agent. A draining or drained agent stays as it is.
     pub(crate) fn deactivate(
         &mut self,
         agent_id: &AgentId,
@@ -128,7 +127,7 @@ impl State {
         }
     }
 
-    /// Begins to drain an agent, or goes on in another way.
+    /// Starts a drain, or replaces the parameters of an earlier one.
     pub(crate) fn drain(
         &mut self,
         now: Moment,
@@ -152,7 +151,7 @@ impl State {
         Ok((Response::Done, effects))
     }
 
-    /// Nothing is left on a draining agent, says the leader; here it is seen.
+    /// Completes a drain. The leader's proposal may be stale, so the condition is checked again.
     pub(crate) fn complete_drain(
         &mut self,
         now: Moment,
@@ -175,7 +174,7 @@ impl State {
         vec![Effect::Change(Change::AgentUpdated(agent_id.clone()))]
     }
 
-    /// Asks for the end of a task, now and whenever its agent comes back.
+    /// Kills a task and records the request, so that it is resent whenever the agent reconnects.
     fn drain_task(
         &mut self,
         agent_id: &AgentId,
@@ -194,7 +193,7 @@ impl State {
     }
 }
 
-/// The shorter one of what the task may take already and of what the drain allows.
+/// Returns the shorter of the task's grace period and the drain's maximum.
 fn drained_within(task: &Task, max_grace: Option<Duration>) -> Option<Duration> {
     let asked = task.kill.map(|kill| kill.grace);
     let Some(max_grace) = max_grace else { return asked.flatten() };

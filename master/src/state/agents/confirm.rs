@@ -1,6 +1,6 @@
-//! Confirmation: an agent's report moves a prefix of its orders into what it confirmed. What
-//! failed is taken out and the rest folded again; nothing is ever undone by an inverse, because
-//! merged amounts make inverses unsound. Next: `reconcile.rs`.
+//! Applies an agent's confirmation, which moves a prefix of its pending orders into its confirmed
+//! resources. A failed order is dropped and the rest are folded again. It is never undone by an
+//! inverse operation, because merged amounts make inverses unsound.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,19 +18,19 @@ use crate::state::command::{Change, Effect, Response};
 use crate::state::operations::{OperationRecord, OperationState};
 use crate::state::{Moment, State};
 
-/// What moving a prefix brought to light.
+/// The result of confirming a prefix of orders.
 #[derive(Debug, Default)]
 pub(crate) struct Moved {
-    /// Operations that ended by it, with their outcome and without a time.
+    /// Operations that settled, with their final state but no `settled_at` yet.
     pub settled: Vec<Arc<OperationRecord>>,
-    /// Those that ended well when all did; nothing is written on them yet.
+    /// Operations that finished on the fast path. Their records are not updated yet.
     finished: Vec<Arc<OperationRecord>>,
-    /// What cannot be when both sides fold the same orders.
+    /// A mismatch that cannot occur if master and agent fold the same orders.
     pub discrepancy: Option<String>,
 }
 
 impl Moved {
-    /// Operations that ended by it, with their outcome and without a time.
+    /// Returns all settled operations, with their final state but no `settled_at` yet.
     pub(super) fn into_settled(self) -> Vec<Arc<OperationRecord>> {
         let finished = self.finished.into_iter();
         let finished = finished.map(|record| ended(record, OperationState::Finished, None));
@@ -39,10 +39,10 @@ impl Moved {
 }
 
 impl Agent {
-    /// Moves the orders up to `upto` into what is confirmed. `upto` has been given.
+    /// Confirms the orders through `upto`, which must have been issued.
     pub(super) fn confirm_upto(&mut self, upto: Seq, exceptions: &BTreeMap<Seq, String>) -> Moved {
         if upto > self.confirmed_seq {
-            // It has heard of every choice before these orders.
+            // An agent that executes later orders has learned of any reconciliation before them.
             self.adopts = None;
         }
         let mut done = Vec::new();
@@ -56,9 +56,8 @@ impl Agent {
         if is_clean { self.confirm_clean(done) } else { self.confirm_mixed(done, exceptions, upto) }
     }
 
-    /// All went well: the total stays as it is, and each order costs what it is long. The total
-    /// is the fold of what was confirmed and of all orders, so that it is what is confirmed once
-    /// no order is left.
+    /// Fast path for when every order succeeded. The total already includes these orders and does
+    /// not change, so the cost depends only on their size.
     fn confirm_clean(&mut self, done: Vec<Arc<OperationRecord>>) -> Moved {
         let mut moved = Moved::default();
         if self.pending.is_empty() {
@@ -81,7 +80,7 @@ impl Agent {
                     Some(format!("order {seq} folds and does not confirm: {short}"));
             }
             if moved.discrepancy.is_some() {
-                // The prefix before it is confirmed; this and what follows stay orders.
+                // The earlier orders are confirmed; this one and the rest stay pending.
                 self.pending.insert(seq, record);
             } else {
                 self.confirmed_seq = seq;
@@ -91,7 +90,7 @@ impl Agent {
         moved
     }
 
-    /// Some failed: new values are computed from copies, then swapped in.
+    /// Slow path for when some order failed: recomputes the resources on a copy.
     fn confirm_mixed(
         &mut self,
         done: Vec<Arc<OperationRecord>>,
@@ -128,8 +127,8 @@ impl Agent {
         moved
     }
 
-    /// Computes the total anew, over what is confirmed now. What no longer applies has failed:
-    /// it depended on `failed`.
+    /// Recomputes the total from `confirmed` and the pending orders. Fails and returns the orders
+    /// that no longer apply because they depended on `failed`.
     pub(super) fn refold(
         &mut self,
         confirmed: Resources,
@@ -151,14 +150,15 @@ impl Agent {
         for position in positions {
             let record = Arc::clone(&open[position]);
             let record = ended(record, OperationState::Failed, Some(reason.clone()));
-            // It keeps its number: orders are dense, and the agent finds the same.
+            // The order stays pending, because sequence numbers have no gaps. It will fail on the
+            // agent too.
             self.pending.insert(record.seq, Arc::clone(&record));
             doomed.push(record);
         }
         doomed
     }
 
-    /// Writes the time of their end on operations that just ended.
+    /// Sets `settled_at` on operations that just settled.
     pub(crate) fn stamp(
         &mut self,
         settled: Vec<Arc<OperationRecord>>,
@@ -212,6 +212,7 @@ impl State {
             return Err(rejection);
         }
         agent.accepts_operations()?;
+        // A repeated report only needs its acknowledgement resent.
         if upto <= agent.confirmed_seq {
             let acknowledge = Effect::Acknowledge(agent_id.clone(), agent.confirmed_seq);
             return Ok((Response::Done, vec![acknowledge]));
@@ -236,8 +237,7 @@ impl State {
         Ok((Response::Done, effects))
     }
 
-    /// Writes on an operation's record that it ended well. Where no image shares the record, it
-    /// is written in its place.
+    /// Marks an operation finished, in place unless a snapshot shares the record.
     fn finish(
         &mut self,
         mut record: Arc<OperationRecord>,
@@ -246,6 +246,7 @@ impl State {
         if let Some(known) = self.operations.get_mut(&record.operation_id)
             && Arc::ptr_eq(known, &record)
         {
+            // Drop the extra reference, or `make_mut` would copy the record.
             drop(record);
             Arc::make_mut(known).finish(wall);
             return Arc::clone(known);

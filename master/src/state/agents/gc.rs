@@ -1,9 +1,8 @@
-//! Agents that nobody has seen for very long and that nothing hangs on: the books keep their name
-//! and the number of their last order, and no more. One that comes back after all is the agent
-//! that it was, under its id, and is compared like any other: its work directory is never taken
-//! for a new one. What holds a reservation, a volume, an order or a task is never forgotten, nor
-//! what an operator has said something about. When that is done is the leader's matter. Next:
-//! `reservations.rs`.
+//! Garbage collection of long-absent agents. Only the id, principal and last sequence number are
+//! kept, so an agent that returns gets its id back and is never mistaken for a new one.
+//!
+//! An agent is never collected while it has a reservation, volume, order or task, or after an
+//! operator has deactivated it. The leader decides when to collect.
 
 use std::sync::Arc;
 
@@ -18,20 +17,20 @@ use super::{Agent, AgentStatus};
 use crate::state::command::{Change, Effect, Response};
 use crate::state::{Moment, State};
 
-/// What is left of a forgotten agent.
+/// The record that remains of a garbage-collected agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forgotten {
-    /// Its name, which nobody else gets.
+    /// The agent's id, which is never reused.
     pub agent_id: AgentId,
-    /// The last order that it confirmed; every order it was given.
+    /// The last order issued to the agent, which it also confirmed.
     pub confirmed_seq: Seq,
-    /// The principal that it is bound to.
+    /// The principal that the agent is bound to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<Principal>,
 }
 
 impl Presence {
-    /// Since when nobody waits for the agent, in wall time.
+    /// Returns when the agent became unreachable or unregistered, in wall time.
     #[must_use]
     pub const fn absent_since(&self) -> Option<Timestamp> {
         match self {
@@ -42,7 +41,8 @@ impl Presence {
 }
 
 impl Agent {
-    /// Since when nobody waits for it, if nothing would be lost with what is known of it.
+    /// Returns since when the agent has been absent, if it can be collected without losing
+    /// anything.
     #[must_use]
     pub fn forgettable_since(&self) -> Option<Timestamp> {
         let since = self.presence.absent_since()?;
@@ -59,18 +59,19 @@ impl Agent {
 }
 
 impl State {
-    /// What is left of forgotten agents, by their work directories.
+    /// Returns the garbage-collected agents, by work directory.
     pub fn forgotten_agents(&self) -> impl Iterator<Item = (&CheckpointId, &Forgotten)> {
         self.forgotten.iter()
     }
 
-    /// Keeps what is left of an agent.
+    /// Stores the record of a garbage-collected agent.
     pub(crate) fn keep_forgotten(&mut self, checkpoint_id: CheckpointId, forgotten: Forgotten) {
         self.forgotten_ids.insert_mut(forgotten.agent_id.clone(), checkpoint_id.clone());
         self.forgotten.insert_mut(checkpoint_id, forgotten);
     }
 
-    /// These agents are forgotten, if each is still absent for that long and nothing hangs on it.
+    /// Collects the listed agents, skipping any that has returned or gained state since the
+    /// proposal.
     pub(crate) fn forget(&mut self, agents: &[(AgentId, Timestamp)]) -> (Response, Vec<Effect>) {
         let mut effects = Vec::new();
         for (agent_id, since) in agents {
@@ -89,8 +90,8 @@ impl State {
         (Response::Done, effects)
     }
 
-    /// The agent that this work directory was before it was forgotten. It held what it declared,
-    /// which is what it says now or what it is told that it may not say.
+    /// Rebuilds the full record of a garbage-collected agent. It had only its declared resources,
+    /// so they are taken from the registration.
     pub(super) fn recalled(&self, now: Moment, registration: &Registration) -> Option<Agent> {
         let forgotten = self.forgotten.get(&registration.checkpoint_id)?;
         let mut agent = Agent::admitted(forgotten.agent_id.clone(), registration, now);
@@ -101,7 +102,7 @@ impl State {
         Some(agent)
     }
 
-    /// A forgotten agent is on record again, as it was.
+    /// Moves a garbage-collected agent back into the agent table.
     pub(super) fn recall(&mut self, now: Moment, registration: &Registration) {
         let Some(agent) = self.recalled(now, registration) else { return };
         self.forgotten.remove_mut(&agent.checkpoint_id);

@@ -1,6 +1,6 @@
-//! Agents that an operator has given up: their tasks and operations end, their reservations and
-//! volumes are no more, and their work directories never come back. That they were is kept for
-//! ever; what the last of them held, for those who look. Next: `reservations.rs`.
+//! Agents that an operator marked gone. Their tasks and operations end, their reservations and
+//! volumes are dropped, and their work directories can never register again. The record is
+//! permanent, but only the most recent ones keep their list of resources.
 
 use std::sync::Arc;
 
@@ -17,25 +17,25 @@ use crate::state::frameworks::tasks::once_per_agent;
 use crate::state::operations::{OperationRecord, OperationState};
 use crate::state::{Moment, State};
 
-/// An agent that is gone for good.
+/// An agent that was marked gone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gone {
-    /// Its place in the order of goings.
+    /// Position among all gone agents, from 0.
     pub number: u64,
-    /// The name it had.
+    /// The agent's former id.
     pub agent_id: AgentId,
-    /// Its work directory: no agent comes back with it.
+    /// The agent's work directory, which can never register again.
     pub checkpoint_id: CheckpointId,
-    /// What it said of itself.
+    /// The agent's info from its last registration.
     pub info: Arc<AgentInfo>,
-    /// Wall time, for display.
+    /// Wall time at which the agent was marked gone, for display.
     pub at: Timestamp,
-    /// Its reservations and volumes, of the last ones only.
+    /// The agent's reservations and volumes. Empty for all but the most recently gone agents.
     pub held: Resources,
 }
 
 impl State {
-    /// An operator gives an agent up, or has done so.
+    /// Marks an agent gone. Idempotent.
     pub(crate) fn mark_gone(
         &mut self,
         now: Moment,
@@ -79,7 +79,7 @@ impl State {
         effects
     }
 
-    /// Keeps that it is gone, and forgets what the oldest beyond the limit held.
+    /// Stores a gone agent and clears the resources of the oldest one beyond the limit.
     pub(crate) fn keep_gone(&mut self, gone: Gone) {
         let (number, agent_id) = (gone.number, gone.agent_id.clone());
         self.gone_checkpoints.insert_mut(gone.checkpoint_id.clone(), agent_id.clone());
@@ -94,7 +94,7 @@ impl State {
     }
 }
 
-/// The end of an order whose agent is gone. Nobody acknowledges it: it is said once.
+/// Settles an order whose agent is gone. The status is sent once and needs no acknowledgement.
 fn gone_with_its_agent(record: &Arc<OperationRecord>, wall: Timestamp) -> Arc<OperationRecord> {
     Arc::new(OperationRecord {
         state: OperationState::GoneByOperator,

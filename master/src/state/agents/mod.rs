@@ -1,6 +1,18 @@
-//! Agents: what each durably confirmed, the orders it has not confirmed yet, and the fold of
-//! both. Also how an agent is admitted. What its registration means is decided in
-//! `reconcile.rs`. Next: `agents/status.rs`.
+//! Agent records and registration.
+//!
+//! Each committed operation becomes an order with a per-agent sequence number. The agent executes
+//! its orders in sequence and confirms them once they are durable. The state keeps the confirmed
+//! resources, the pending orders, and the fold of both (`total`), against which new commands are
+//! checked. An agent has at most `limits::PENDING_ORDERS_MAX` pending orders.
+//!
+//! - `confirm.rs`: applies an agent's confirmation of orders
+//! - `reconcile/`: compares a registration with the log and resolves differences
+//! - `sync_status.rs`: whether the agent's disk matches the log
+//! - `usage.rs`: used and free resources
+//! - `presence/`: away, unreachable and unregistered agents
+//! - `activation.rs`: deactivation and draining
+//! - `gone.rs`, `gc.rs`: removal by an operator and by garbage collection
+//! - `principal.rs`: binds an agent to a principal
 
 pub mod activation;
 mod confirm;
@@ -37,68 +49,69 @@ use super::operations::OperationRecord;
 use super::reservations::ownership::Tenure;
 use super::{Moment, State};
 
-/// An agent on record. `total = fold(confirmed, pending)` always.
+/// A registered agent. Invariant: `total = fold(confirmed, pending)`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Agent {
-    /// Its name.
+    /// The agent's id.
     pub id: AgentId,
-    /// Its work directory: what everything here belongs to.
+    /// Identifies the agent's work directory, to which all of this record belongs.
     pub checkpoint_id: CheckpointId,
     /// The only principal that may register it; none until it has authenticated.
     pub principal: Option<Principal>,
-    /// Of its last registration.
+    /// The boot counter of the last registration.
     pub boot_counter: u64,
-    /// What it says of itself.
+    /// Hostname, attributes and declared resources from the last registration.
     pub info: Arc<AgentInfo>,
-    /// How its disk compares with the log.
+    /// Whether the agent's disk matches the log.
     pub status: AgentStatus,
-    /// Whether it is there.
+    /// Whether the agent is reachable.
     pub presence: Presence,
-    /// How often it has been away.
+    /// Number of times that the agent has been away.
     pub absences: u64,
-    /// Whether it is to be used.
+    /// Whether the agent is active, deactivated or draining.
     pub activation: Activation,
-    /// Wall time of its admission, for display.
+    /// Wall time of the first registration, for display.
     pub registered_at: Timestamp,
-    /// Wall time of its last registration that was written, for display.
+    /// Wall time of the last re-registration that was logged, for display.
     pub reregistered_at: Option<Timestamp>,
-    /// What it declares, as a set.
+    /// The declared resources, as a set.
     pub base: Arc<Resources>,
-    /// What it durably reported, at `confirmed_seq`: the total before the orders after it.
+    /// The resources at `confirmed_seq`, stored as a reverse diff against `total`.
     pub(super) confirmed: Earlier,
-    /// The last order that it confirmed.
+    /// The last order that the agent confirmed.
     pub confirmed_seq: Seq,
-    /// Orders after `confirmed_seq`, dense. One that has failed already stays until the agent
-    /// has gone past it, and takes no part in the fold.
+    /// Orders after `confirmed_seq`, without gaps. An order that has already failed stays until the
+    /// agent confirms it, but is left out of the fold.
     pub pending: Trie<Seq, Arc<OperationRecord>>,
-    /// `fold(confirmed, pending)`: what commands work on.
+    /// `fold(confirmed, pending)`: the resources that commands are checked against.
     pub total: Resources,
-    /// The number of the next order.
+    /// Sequence number of the next order.
     pub next_seq: Seq,
-    /// Raised by every change of its resources: the index of the entry, or one more than before
-    /// where an entry changes them several times.
+    /// Increases with every resource change: the index of the log entry, or the previous version
+    /// plus one if an entry makes several changes.
     pub resource_version: u64,
-    /// What it held when an operator chose, and at which order: it goes on from `confirmed_seq`
-    /// once it is told. None after its next confirmation.
+    /// The disk state that the masters accepted in a reconciliation. The agent continues from
+    /// `confirmed_seq` once it learns of this. Cleared by its next confirmation.
     pub adopts: Option<Box<Held>>,
-    /// Volumes whose directory is missing or not the one that was made.
+    /// Volumes whose directory is missing or was replaced.
     pub unavailable: Vec<Resource>,
-    /// On which terms its reservations and volumes are held.
+    /// Owners, leases, purge claims and safeguards of the reservations and volumes.
     pub(super) tenure: Shared<Tenure>,
-    /// What tasks that have not ended and executors use; a shared volume has a share for each.
+    /// Resources used by live tasks and executors. A shared volume is counted once per user.
     pub used: Resources,
-    /// The same by framework and role.
+    /// `used`, split by framework and role.
     pub used_by: PersistentMap<(FrameworkId, Role), Resources>,
-    /// Tasks that are not forgotten, and the orders that launched them.
+    /// Live and unacknowledged tasks, each with the order that launched it.
     pub tasks: Trie<TaskName, Seq>,
-    /// Executors other than those of commands.
+    /// Executors, excluding command executors.
     pub executors: PersistentMap<ExecutorName, Arc<Executor>>,
-    /// Processes whose end it has yet to confirm. Their resources are part of `used`.
+    /// Processes whose termination the agent has yet to confirm. Their resources are part of
+    /// `used`.
     pub stopping: StoppingTable,
 }
 
 impl Agent {
-    /// A new agent that holds what it declares.
+    /// Creates the record of a new agent, whose total is its declared resources.
     #[must_use]
     pub(super) fn admitted(id: AgentId, registration: &Registration, now: Moment) -> Self {
         let base: Resources = registration.info.resources.iter().cloned().collect();
@@ -132,25 +145,27 @@ impl Agent {
         }
     }
 
-    /// What it durably reported, at `confirmed_seq`. Costs what its open orders touch.
+    /// Returns the resources at `confirmed_seq`. The cost grows with the entries that pending
+    /// orders touch.
     #[must_use]
     pub fn confirmed(&self) -> Resources {
         self.confirmed.of(&self.total)
     }
 
-    /// The number of the last order that it was given.
+    /// Returns the sequence number of the last order issued to the agent.
     #[must_use]
     pub const fn last_given(&self) -> Seq {
         Seq(self.next_seq.0.saturating_sub(1))
     }
 
-    /// Its resources have changed: no two states of an agent share a version.
+    /// Increases the resource version, so that no two resource states of an agent share one.
     pub(super) fn moved(&mut self, index: LogIndex) {
         self.resource_version = index.0.max(self.resource_version.saturating_add(1));
     }
 
-    /// Orders that it has to be sent from `from` on. None while its disk disagrees with the
-    /// log: an order must not run on something else than it was made for.
+    /// Returns the orders to send, starting at `from`. Returns none while the agent's disk
+    /// disagrees with the log, because an order must run on the resources that it was checked
+    /// against.
     pub fn outstanding(&self, from: Seq) -> impl Iterator<Item = Order> + '_ {
         let sendable = match self.status {
             AgentStatus::Registered => true,
@@ -187,6 +202,7 @@ impl State {
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let mut comparison = compare(self, registration);
         let is_refused = matches!(comparison, Comparison::Refuse(_));
+        // The branches below need a full record, so restore a garbage-collected agent first.
         if self.forgotten.contains_key(&registration.checkpoint_id) && !is_refused {
             self.recall(now, registration);
             comparison = compare(self, registration);
@@ -234,8 +250,8 @@ impl State {
         (response, effects)
     }
 
-    /// Machines that came one after the other mostly declare the same and have no terms, which is
-    /// then kept once.
+    /// Saves memory by sharing declared resources and ownership with an agent that has a nearby id.
+    /// Machines that register in succession are usually identical.
     pub(super) fn share_declared(&self, agent: &mut Agent) {
         let Some(like) = self.agents.near(&agent.id) else { return };
         if like.info.resources == agent.info.resources {
@@ -248,9 +264,9 @@ impl State {
         }
     }
 
-    /// `<cluster id>-S<n>`, from a replicated counter: never used twice.
+    /// Returns a new id, `<cluster id>-S<n>`. The counter is replicated, so no id is issued twice.
     pub(super) fn fresh_agent_id(&mut self) -> AgentId {
-        let cluster_id = self.cluster_id.as_ref().expect("compare() admits only to a cluster");
+        let cluster_id = self.cluster_id.as_ref().expect("compare() requires a formed cluster");
         let number = self.agents_made;
         self.agents_made += 1;
         AgentId::parse(format!("{cluster_id}-S{number}"))
@@ -266,7 +282,7 @@ impl State {
         let Reregistered { mut agent, known_as, naming, mut settled, alarm, lost } = found;
         let mut effects = Vec::new();
         agent.reregistered_at = Some(now.wall);
-        let known = self.agents.get(&known_as).expect("compare() found it in the same state");
+        let known = self.agents.get(&known_as).expect("compare() found the agent in this state");
         if known.total != agent.total {
             agent.moved(now.index);
         }
@@ -304,7 +320,7 @@ impl State {
         (Response::Registered { agent_id, standing }, once_per_agent(effects))
     }
 
-    /// The old id is gone, the orders and the tasks go on under the new one.
+    /// Moves an agent's orders and tasks to a new id and removes the old one.
     fn rename(&mut self, agent: &mut Agent, old: &AgentId, new: AgentId) {
         let mut renamed = Trie::default();
         for record in agent.pending.values() {
@@ -322,7 +338,7 @@ impl State {
     }
 }
 
-/// Why a declared resource is none.
+/// Rejects a registration that declares more than plain or statically reserved resources.
 pub(super) fn undeclarable(registration: &Registration) -> Option<RegistrationRefusal> {
     let declared = &registration.info.resources;
     let wrong = declared.iter().find(|resource| {

@@ -8,7 +8,7 @@ use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Effect, Response};
 
 impl State {
-    /// The agent of a work directory and the principal that it is bound to, if it is bound.
+    /// Returns the agent id and bound principal of a work directory, if it is bound.
     #[must_use]
     pub fn bound_principal(&self, checkpoint_id: &CheckpointId) -> Option<(&AgentId, &Principal)> {
         if let Some(agent) = self.agent_of(checkpoint_id) {

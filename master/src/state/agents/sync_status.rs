@@ -1,5 +1,5 @@
-//! How an agent's disk compares with the log. Nearly all are in step, so what is known of the
-//! others lies apart. How it is found out is in `reconcile.rs`. Next: `../usage.rs`.
+//! Whether an agent's disk matches the log, as determined by `reconcile/`. Nearly all agents are in
+//! sync, so the details of the other states are boxed.
 
 use std::fmt;
 
@@ -10,47 +10,49 @@ use serde::{Deserialize, Serialize};
 use crate::state::agents::reconcile::Held;
 use crate::state::command::Standing;
 
-/// How an agent's disk compares with the log.
+/// An agent's sync status with the details of any difference.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AgentStatus {
-    /// As the log says.
+    /// The disk matches the log.
     Registered,
-    /// Behind what it confirmed: its disk was restored. No operations until an operator chooses.
+    /// The disk is behind the confirmed orders, as after a restore from a backup. Operations are
+    /// rejected until an operator reconciles the agent.
     Regressed(Box<Regression>),
-    /// At the right order with other contents. No operations until an operator chooses.
+    /// The disk has different resources than the log. Operations are rejected until an operator
+    /// reconciles the agent.
     Diverged(Box<Divergence>),
 }
 
-/// What is known of a disk that is behind.
+/// Details of a disk that is behind the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Regression {
-    /// Where it stands.
+    /// The last order on the agent's disk.
     pub applied_seq: Seq,
-    /// What it holds and the log does not know; never deleted.
+    /// Resources on the agent that the log lacks. They are never deleted automatically.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub foreign: Vec<Resource>,
-    /// What the log knows and it does not hold; never made again unasked.
+    /// Resources in the log that the agent lacks. They are never recreated automatically.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Resource>,
-    /// What of it the two lists were made of; none until it told its total.
+    /// The disk state that both lists were computed from. `None` until the agent sends its total.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<Held>,
 }
 
-/// What is known of a disk with other contents.
+/// Details of a disk whose resources differ from the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Divergence {
-    /// What it holds and the log does not know; never deleted.
+    /// Resources on the agent that the log lacks. They are never deleted automatically.
     pub foreign: Vec<Resource>,
-    /// What the log knows and it does not hold; never made again unasked.
+    /// Resources in the log that the agent lacks. They are never recreated automatically.
     pub missing: Vec<Resource>,
-    /// What of it the two lists were made of; none until it told its total.
+    /// The disk state that both lists were computed from. `None` until the agent sends its total.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<Held>,
 }
 
 impl AgentStatus {
-    /// Its kind alone.
+    /// Returns the status without its details.
     #[must_use]
     pub const fn standing(&self) -> Standing {
         match self {
@@ -66,7 +68,10 @@ impl fmt::Display for AgentStatus {
         match self {
             Self::Registered => f.write_str("REGISTERED"),
             Self::Regressed(it) if it.held.is_none() => {
-                debug_assert!(it.foreign.is_empty() && it.missing.is_empty(), "made of nothing");
+                debug_assert!(
+                    it.foreign.is_empty() && it.missing.is_empty(),
+                    "lists need a disk state"
+                );
                 write!(f, "REGRESSED at {}", it.applied_seq)
             }
             Self::Regressed(it) => {

@@ -1,6 +1,5 @@
-//! What of an agent is free: its total without what tasks and executors use, and for offers
-//! without what unconfirmed orders made. Costs as much as what is asked about is long, however
-//! much the agent has. Next: `operations.rs`.
+//! Used and free resources of an agent. Queries about specific resources take time proportional to
+//! the query, not to the size of the agent.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +12,7 @@ use resources::types::role::Role;
 
 use super::Agent;
 
-/// The entries of a set that these resources are, or are parts of.
+/// Returns the entries of `set` that the `touched` resources equal or are part of.
 pub(crate) fn part<'a>(
     set: &Resources,
     touched: impl IntoIterator<Item = &'a Resource>,
@@ -26,31 +25,30 @@ pub(crate) fn part<'a>(
 }
 
 impl Agent {
-    /// What is free of the entries that these resources are, or are parts of. A shared volume
-    /// is free however many use it.
+    /// Returns the free part of the entries that match `touched`. A shared volume is always free.
     #[must_use]
     pub fn free(&self, touched: &[Resource]) -> Resources {
         part(&self.total, touched).available(&part(&self.used, touched))
     }
 
-    /// Whether an operation applies to what is free.
+    /// Checks that an operation applies to the free resources.
     pub(crate) fn applies(&self, operation: &Operation) -> Result<(), Unconvertible> {
         if self.used.is_empty() {
             return self.total.check(operation);
         }
         let mut touched = operation.consumed();
         touched.extend(operation.converted());
-        // Of the used ports and items only those that the operation names matter.
+        // Only the used ports and set items that the operation names are relevant.
         part(&self.total, &touched).available(&self.used.overlap(&touched)).check(operation)
     }
 
-    /// Whether all of this is confirmed.
+    /// Returns whether the confirmed resources contain all of `held`.
     #[must_use]
     pub fn has_confirmed(&self, held: &Resources) -> bool {
         self.confirmed.part(&self.total, held.iter()).contains(held)
     }
 
-    /// The part of the total that unconfirmed orders made: it is not offered.
+    /// Returns the resources produced by unconfirmed orders. They are not offered.
     #[must_use]
     pub fn unconfirmed(&self) -> Resources {
         let open = self.pending.values().filter(|record| !record.is_settled());
@@ -63,8 +61,8 @@ impl Agent {
         made_of_them
     }
 
-    /// Resources that are not offered: the trash, purge claims, expired leases, and the volumes and
-    /// ports that an unknown process may be using.
+    /// Returns the resources withheld from offers: the trash, purge claims, expired leases, and the
+    /// volumes and ports that an unknown process may be using.
     #[must_use]
     pub fn leaving(&self) -> Resources {
         let mut leaving: Resources = self.trashed().collect();
@@ -77,19 +75,19 @@ impl Agent {
         leaving
     }
 
-    /// What of that is free: tasks use what is leaving first.
+    /// Returns the withheld resources that are not in use. Usage counts against them first.
     #[must_use]
     pub fn leaving_unused(&self) -> Resources {
         let leaving = self.leaving();
         leaving.available(&part(&self.used, leaving.iter()))
     }
 
-    /// A task or an executor uses these from now on; each use of a shared volume is one share.
+    /// Marks resources as used by a task or executor. Each use of a shared volume adds one share.
     pub(crate) fn occupy(&mut self, user: (&FrameworkId, &Role), resources: &[Resource]) {
         self.change_use(user, |set| resources.iter().for_each(|resource| set.add(resource)));
     }
 
-    /// A task or an executor uses these no longer.
+    /// Releases resources that a task or executor used.
     pub(crate) fn vacate(&mut self, user: (&FrameworkId, &Role), resources: &[Resource]) {
         self.change_use(user, |set| resources.iter().for_each(|resource| set.subtract(resource)));
     }
@@ -99,7 +97,7 @@ impl Agent {
         let mut share = self.used_by.get(&key).cloned().unwrap_or_default();
         change(&mut share);
         if self.used_by.keys().all(|known| *known == key) {
-            // The share of the only user is all that is used, and is kept once.
+            // With a single user both sets are equal, so they share memory.
             self.used = share.clone();
         } else {
             change(&mut self.used);

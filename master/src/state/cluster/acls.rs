@@ -1,6 +1,5 @@
-//! The access control lists that hold for the whole cluster, once somebody has set them: they take
-//! the place of those that each master was started with. Must not know what they say: edges judge
-//! by them. Next: `owners.rs`.
+//! Replicated access control lists. Once set, they override the lists in each master's flags. The
+//! state stores them as text; the API layer parses and enforces them.
 
 use std::fmt;
 
@@ -12,15 +11,15 @@ use crate::state::command::limits::ACL_BYTES_MAX;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Effect};
 
-/// Other lists, or none: then those of each master's flags count again.
+/// Replaces the replicated ACLs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclUpdate {
-    /// Mesos' JSON.
+    /// The ACLs in Mesos' JSON format. `None` reverts to each master's flags.
     pub text: Option<Text>,
 }
 
 impl AclUpdate {
-    /// Bounds the text. That it parses was seen before.
+    /// Checks the size limit. The API layer has already parsed the text.
     pub(crate) fn check_form(&self) -> Result<(), Rejection> {
         let bytes = self.text.as_ref().map_or(0, |text| text.len() as u64);
         match bytes > ACL_BYTES_MAX {
@@ -40,7 +39,7 @@ impl fmt::Display for AclUpdate {
 }
 
 impl State {
-    /// The lists that were set, if any are in force.
+    /// Returns the replicated ACLs, if any are set.
     #[must_use]
     pub const fn acls(&self) -> Option<&Text> {
         self.acls.as_ref()

@@ -1,7 +1,6 @@
-//! Maintenance of machines: which are scheduled to be out of service, which are down, and what
-//! becomes of their agents (spec §5.2). A machine of the schedule that is not down drains: its
-//! agents' offers say when it goes. What an agent of a machine that is down has reserved and
-//! created stays on record; its tasks are lost. Next: `operations.rs`.
+//! The maintenance schedule and machines that are down. A scheduled machine that is still up is
+//! draining: its offers carry the unavailability. When it goes down, its tasks are lost, but its
+//! reservations and volumes stay recorded. See docs/reference/operator-api.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,50 +21,50 @@ use crate::state::command::{Change, Effect};
 use crate::state::frameworks::tasks::once_per_agent;
 use crate::state::{Moment, State};
 
-/// What is on record of machines.
+/// The maintenance state of all machines.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Maintenance {
     /// The schedule.
     #[serde(default)]
     pub windows: Vec<Window>,
-    /// Machines of the schedule that are down.
+    /// Scheduled machines that are down.
     #[serde(default)]
     pub down: BTreeSet<MachineId>,
-    /// The position and time of each draining machine, derived by [`Self::reindex`].
+    /// The schedule position and unavailability of each draining machine, built by `reindex`.
     #[serde(skip)]
     index: BTreeMap<MachineId, (usize, Unavailability)>,
 }
 
 impl Maintenance {
-    /// Must follow every change and every deserialization.
+    /// Rebuilds the index. Must be called after every change and after deserialization.
     pub(crate) fn reindex(&mut self) {
         let draining = self.draining().enumerate();
         self.index = draining.map(|(at, (machine, time))| (machine.clone(), (at, *time))).collect();
     }
-    /// Whether nothing is scheduled.
+    /// Returns whether nothing is scheduled.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.windows.is_empty() && self.down.is_empty()
     }
-    /// Machines of the schedule, with the time of each.
+    /// Returns the scheduled machines with their unavailability.
     pub fn machines(&self) -> impl Iterator<Item = (&MachineId, &Unavailability)> {
         let windows = self.windows.iter();
         windows.flat_map(|w| w.machines.iter().map(move |machine| (machine, &w.unavailability)))
     }
-    /// Those of them that are not down.
+    /// Returns the scheduled machines that are not down.
     pub fn draining(&self) -> impl Iterator<Item = (&MachineId, &Unavailability)> {
         self.machines().filter(|(machine, _)| !self.down.contains(machine))
     }
 }
 
-/// A change of the maintenance of machines.
+/// A change to the maintenance state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MaintenanceUpdate {
-    /// Another schedule, in place of the one that there is.
+    /// Replace the schedule.
     Schedule(Vec<Window>),
-    /// Machines of the schedule go down.
+    /// Take scheduled machines down.
     Start(Vec<MachineId>),
-    /// Machines that are down come up, and leave the schedule.
+    /// Bring machines back up and remove them from the schedule.
     Stop(Vec<MachineId>),
 }
 
@@ -107,7 +106,7 @@ impl fmt::Display for MaintenanceUpdate {
     }
 }
 
-/// The machine ids that match an agent.
+/// Returns the machine ids that match an agent.
 fn ids_of(agent: &AgentInfo) -> impl Iterator<Item = MachineId> + use<> {
     MachineId::of_agent(&agent.hostname, &agent.host)
 }
@@ -116,14 +115,14 @@ fn refuse(refusal: MaintenanceRefusal) -> Rejection {
     Rejection::Maintenance { refusal }
 }
 
-/// Looking up.
+/// Queries.
 impl State {
-    /// What is on record of machines.
+    /// Returns the maintenance state.
     #[must_use]
     pub fn maintenance(&self) -> &Maintenance {
         &self.maintenance
     }
-    /// When an agent's machine is out of service, if that is scheduled and it is not down.
+    /// Returns the scheduled unavailability of an agent's machine, unless it is already down.
     #[must_use]
     pub fn unavailability(&self, agent: &AgentInfo) -> Option<Unavailability> {
         let index = &self.maintenance.index;
@@ -133,7 +132,7 @@ impl State {
         let found = ids_of(agent).filter_map(|machine| index.get(&machine));
         found.min_by_key(|(at, _)| *at).map(|(_, unavailability)| *unavailability)
     }
-    /// The machine of an agent, if it is down.
+    /// Returns an agent's machine if it is down.
     #[must_use]
     pub fn machine_down(&self, agent: &AgentInfo) -> Option<&MachineId> {
         ids_of(agent).find_map(|machine| self.maintenance.down.get(&machine))
@@ -144,7 +143,7 @@ impl State {
     }
 }
 
-/// Changing.
+/// Updates.
 impl State {
     pub(super) fn check_maintenance(&self, update: &MaintenanceUpdate) -> Result<(), Rejection> {
         update.check_form()?;
@@ -222,8 +221,8 @@ impl State {
         }
     }
 
-    /// Agents whose machines go down: their tasks are lost, whatever their frameworks can cope
-    /// with, and asked to end while they can hear it. Every framework hears of the agents.
+    /// Shuts down agents whose machines go down. Their tasks become TASK_LOST, even for
+    /// partition-aware frameworks, and are killed while the agent is still connected.
     fn shut_down_agents(&mut self, now: Moment, agents: &[AgentId]) -> Vec<Effect> {
         let mut effects = Vec::new();
         for agent_id in agents {
@@ -238,7 +237,7 @@ impl State {
             for name in agent.executors.keys() {
                 self.remove_executor(agent_id, name);
             }
-            // `endings` has asked them to end already.
+            // The instructions are dropped, because `stop_instructions` has already produced them.
             self.stop_processes(agent_id, processes);
             if let Some(agent) = self.agent_mut(agent_id).filter(|agent| agent.is_counted()) {
                 agent.presence = Presence::Unregistered { at: now.wall };
@@ -252,7 +251,7 @@ impl State {
     }
 }
 
-/// What an agent is asked, so that nothing goes on there.
+/// Returns the instructions that stop all tasks and executors of an agent.
 fn endings(agent: &Agent) -> impl Iterator<Item = Effect> + '_ {
     let tasks = agent.tasks.keys().map(|name| Instruction::Kill {
         framework_id: name.framework_id.clone(),

@@ -1,6 +1,5 @@
-//! Changes of the members as operations: on record before they begin, so that each leader goes on
-//! with what the last one left, and until long after they ended. Must not know who the members are,
-//! nor judge a change: that is for consensus. Next: `audit.rs`.
+//! Records Raft membership changes as operations. A change is logged before it starts, so that a
+//! new leader can resume it, and is kept after it ends. The Raft layer validates and executes it.
 
 use std::fmt;
 
@@ -14,7 +13,7 @@ use crate::state::command::limits::{MEMBER_OPERATIONS_MAX, MEMBER_OPERATIONS_PEN
 use crate::state::operations::OperationState;
 use crate::state::{Moment, State};
 
-/// The number of a change, from 1; as an operation's id `members-<number>`.
+/// Sequence number of a membership change, from 1. Its operation id is `members-<number>`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ChangeId(pub u64);
@@ -27,34 +26,34 @@ impl fmt::Display for ChangeId {
 
 impl From<ChangeId> for OperationId {
     fn from(id: ChangeId) -> Self {
-        Self::parse(id.to_string()).expect("a word and a number")
+        Self::parse(id.to_string()).expect("`members-<number>` is a valid id")
     }
 }
 
-/// What came of a change.
+/// The result of a membership change.
 pub type Outcome = Result<(), MembershipError>;
 
-/// A change of the members, from its acceptance until it is forgotten.
+/// A pending or completed membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberOperation {
-    /// Its name.
+    /// The id of the change.
     pub id: ChangeId,
-    /// What it does.
+    /// The requested change.
     pub change: MemberChange,
-    /// Who asked.
+    /// The principal that requested it.
     pub principal: Option<Principal>,
     /// The leader that accepted it, and its term.
     pub accepted_by: Option<(MasterId, Term)>,
-    /// The entry that accepted it.
+    /// Index of the log entry that accepted it.
     pub index: LogIndex,
     /// Wall time of its acceptance, for display.
     pub submitted_at: Timestamp,
-    /// Wall time of its end, and which; none while it is pending.
+    /// Wall time and result of its completion. `None` while it is pending.
     pub end: Option<(Timestamp, Outcome)>,
 }
 
 impl MemberOperation {
-    /// Where it stands.
+    /// Returns whether the change is pending, finished or failed.
     pub const fn state(&self) -> OperationState {
         match self.end {
             None => OperationState::Pending,
@@ -63,15 +62,15 @@ impl MemberOperation {
         }
     }
 
-    /// Whether a change that comes right after this one is a repeat of it. Members stay as they
-    /// were left, and leadership does not.
+    /// Returns whether `change`, arriving directly after this one, is a retry. A completed
+    /// leadership transfer never matches, because leadership may have moved again.
     fn is_repeated_by(&self, change: &MemberChange) -> bool {
         let lasts = !matches!(change, MemberChange::TransferLeader { .. });
         self.change == *change && (lasts || self.end.is_none())
     }
 }
 
-/// What it does, and why it did not.
+/// Formats the change and, if it failed, the error.
 impl fmt::Display for MemberOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.end {
@@ -82,17 +81,17 @@ impl fmt::Display for MemberOperation {
 }
 
 impl State {
-    /// Changes that are pending or ended lately, oldest first.
+    /// Returns pending and recently completed changes, oldest first.
     pub fn member_operations(&self) -> impl DoubleEndedIterator<Item = &MemberOperation> {
         self.member_operations.values()
     }
 
-    /// Changes that have not ended, in the order in which they are carried out.
+    /// Returns the pending changes in execution order.
     pub fn member_operations_pending(&self) -> impl Iterator<Item = &MemberOperation> {
         self.member_operations().filter(|operation| operation.end.is_none())
     }
 
-    /// One change, as long as it is on record.
+    /// Looks up a change that is still retained.
     pub fn member_operation(&self, id: ChangeId) -> Option<&MemberOperation> {
         self.member_operations.get(&id)
     }
@@ -128,7 +127,7 @@ impl State {
         Response::Changing { change_id }
     }
 
-    /// The first word of its end counts.
+    /// Records the result of a change. The first result wins.
     pub(crate) fn end_member_change(&mut self, now: Moment, id: ChangeId, outcome: &Outcome) {
         if let Some(operation) = self.member_operations.get_mut(&id) {
             operation.end.get_or_insert_with(|| (now.wall, outcome.clone()));

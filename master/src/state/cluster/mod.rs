@@ -1,4 +1,12 @@
-//! Cluster.
+//! Cluster-wide settings and membership changes. Each setting is changed by a `Rule`, which is
+//! checked before it is proposed and again in `apply`. This module only stores the settings: the
+//! allocator and the API enforce them.
+//!
+//! - `rules.rs`: the `Rule` enum and its audit diff
+//! - `quota.rs`, `weights.rs`: role quotas and weights
+//! - `maintenance.rs`: the maintenance schedule and machines that are down
+//! - `acls.rs`: replicated access control lists
+//! - `members.rs`: the queue and history of Raft membership changes
 
 pub mod acls;
 pub mod maintenance;

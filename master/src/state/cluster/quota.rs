@@ -1,5 +1,5 @@
-//! Quota of roles: what is on record, what counts as consumed, and what a change of it must not
-//! break (spec §5.5). Must not know offers: they do not count here. Next: `weights.rs`.
+//! Role quotas, quota consumption, and the checks on a quota update. Outstanding offers do not
+//! count as consumption here. See docs/reference/operator-api.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,39 +17,39 @@ use crate::state::agents::Agent;
 use crate::state::command::rejection::{QuotaRefusal, Rejection};
 use crate::state::command::{Change, Effect, level};
 
-/// A change of quotas: all of them or none.
+/// An atomic update of role quotas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaUpdate {
-    /// What each role shall have; an empty quota takes away the one that it has.
+    /// The new quota of each role. An empty quota removes the existing one.
     pub configs: Vec<QuotaConfig>,
-    /// Whether what is consumed and what there is does not count against it.
+    /// Whether to skip the consumption and capacity checks.
     #[serde(default, skip_serializing_if = "is_false")]
     pub force: bool,
-    /// What the roles must have now.
+    /// Precondition on the roles' existing quotas.
     #[serde(default, skip_serializing_if = "Prior::is_any")]
     pub prior: Prior,
 }
 
-/// Whether a role must have a quota before it is changed.
+/// Whether a role must already have a quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Prior {
-    /// It does not matter (UPDATE_QUOTA).
+    /// No precondition (UPDATE_QUOTA).
     #[default]
     Any,
-    /// It must not have one (SET_QUOTA).
+    /// The role must not have a quota (SET_QUOTA).
     Without,
-    /// It must have one (REMOVE_QUOTA).
+    /// The role must have a quota (REMOVE_QUOTA).
     With,
 }
 
 impl Prior {
-    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands it over like this")]
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
     const fn is_any(&self) -> bool {
         matches!(self, Self::Any)
     }
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands it over like this")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 const fn is_false(flag: &bool) -> bool {
     !*flag
 }
@@ -63,6 +63,7 @@ impl QuotaUpdate {
                 return refuse(QuotaRefusal::Invalid { reason: why.to_string() });
             }
             if !seen.insert(&config.role) {
+                // This text is part of the replicated response; rewording it needs a feature level.
                 let reason = "the role stands there twice".to_owned();
                 return refuse(QuotaRefusal::Invalid { reason });
             }
@@ -84,21 +85,20 @@ impl fmt::Display for QuotaUpdate {
     }
 }
 
-/// Looking up.
+/// Queries.
 impl State {
-    /// The quota of a role, if it has one.
+    /// Returns the quota of a role, if it has one.
     #[must_use]
     pub fn quota(&self, role: &Role) -> Option<&Quota> {
         self.quotas.get(role).map(Arc::as_ref)
     }
-    /// All quotas, by role.
+    /// Returns all quotas, by role.
     pub fn quotas(&self) -> impl Iterator<Item = (&Role, &Quota)> {
         self.quotas.iter().map(|(role, quota)| (role, quota.as_ref()))
     }
-    /// What each of these top-level roles consumes: what is reserved for it or below it, used or
-    /// not, and what is used there without being reserved or revocable. From `level::HARDENING`
-    /// on, reservations count until their agent is marked gone. Costs a look at everything that
-    /// agents have.
+    /// Returns the consumption of each top-level role: all reservations for it and its subroles,
+    /// plus their use of unreserved, non-revocable resources. From `level::HARDENING` on,
+    /// reservations count until their agent is marked gone. Scans the resources of all agents.
     #[must_use]
     pub fn consumption<'a>(
         &self,
@@ -110,10 +110,11 @@ impl State {
         for agent in self.agents().filter(counts) {
             consume(agent, &mut sums);
         }
-        let role = |text| Role::parse(text).expect("it was one before");
+        let role = |text| Role::parse(text).expect("the text came from a valid role");
         sums.into_iter().map(|(text, sum)| (role(text), sum.into())).collect()
     }
-    /// What guarantees can be met from: the scalars of all agents that can not be taken back.
+    /// Returns the capacity available for guarantees: the non-revocable scalars of all counted
+    /// agents.
     #[must_use]
     pub fn capacity(&self) -> Quantities {
         let mut sum = Sums::default();
@@ -139,7 +140,7 @@ fn consume(agent: &Agent, sums: &mut BTreeMap<&str, Sums>) {
     }
 }
 
-/// The top-level role that a role is or lies below.
+/// Returns the top-level ancestor of a role, or the role itself.
 fn top(role: &Role) -> &str {
     role.as_str().split('/').next().unwrap_or_default()
 }
@@ -153,9 +154,9 @@ fn add(sum: &mut Sums, resource: &Resource) {
     }
 }
 
-/// Changing.
+/// Updates.
 impl State {
-    /// In Mesos' order: form and what the roles have, then what they consume, then what there is.
+    /// Checks an update in Mesos' order: validity, existing quota, consumption, then capacity.
     pub(super) fn check_quota(&self, update: &QuotaUpdate) -> Result<(), Rejection> {
         update.check_form()?;
         for config in &update.configs {
@@ -171,7 +172,7 @@ impl State {
         if update.force {
             return Ok(());
         }
-        // The old calls look at guarantees alone, as in Mesos.
+        // As in Mesos, SET_QUOTA and REMOVE_QUOTA check only guarantees.
         if update.prior == Prior::Any {
             self.check_consumption(update)?;
         }
@@ -198,7 +199,7 @@ impl State {
         Ok(())
     }
 
-    /// Whether there is enough for all guarantees together.
+    /// Checks that the cluster's capacity covers the sum of all guarantees.
     fn check_capacity(&self, update: &QuotaUpdate) -> Result<(), Rejection> {
         let mut wanted = Quantities::default();
         for config in &update.configs {

@@ -1,6 +1,5 @@
-//! What operators rule for the whole cluster: quota and weights of roles, maintenance of machines,
-//! access control lists, owner guards. Each is one command, checked early and again in `apply`.
-//! Must not know how offers follow. Next: `quota.rs`, `weights.rs`, `maintenance.rs`, `acls.rs`.
+//! Cluster-wide settings that operators change with one command each: quota, weights, maintenance,
+//! ACLs and owner guards. A rule is checked before it is proposed and again in `apply`.
 
 use std::fmt;
 
@@ -16,14 +15,14 @@ use crate::state::command::{Effect, Response, level};
 use crate::state::reservations::owner_guard::GuardUpdate;
 use crate::state::{Moment, State};
 
-/// A rule for the whole cluster.
+/// An update of a cluster-wide setting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rule {
-    /// Quota of roles.
+    /// Role quotas.
     Quota(QuotaUpdate),
-    /// Weights of roles.
+    /// Role weights.
     Weights(WeightUpdate),
-    /// Maintenance of machines.
+    /// Machine maintenance.
     Maintenance(MaintenanceUpdate),
     /// Access control lists.
     Acls(AclUpdate),
@@ -32,7 +31,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// The feature level with which it came.
+    /// Returns the feature level that introduced this rule.
     #[must_use]
     pub const fn needs(&self) -> u32 {
         match self {
@@ -42,10 +41,10 @@ impl Rule {
         }
     }
 
-    /// The rules of form alone, which no state can change.
+    /// Runs the validation that does not depend on the state.
     ///
     /// # Errors
-    /// The first one that is broken.
+    /// Returns the first violation.
     pub fn check_form(&self) -> Result<(), Rejection> {
         match self {
             Self::Quota(update) => update.check_form(),
@@ -69,10 +68,10 @@ impl fmt::Display for Rule {
 }
 
 impl State {
-    /// The early check of a rule; `apply` repeats it.
+    /// Checks a rule before it is proposed. `apply` repeats the check.
     ///
     /// # Errors
-    /// What `apply` would answer now.
+    /// Returns the rejection that `apply` would return now.
     pub fn check_rule(&self, rule: &Rule) -> Result<(), Rejection> {
         match rule {
             Rule::Quota(update) => self.check_quota(update),
@@ -102,7 +101,7 @@ impl State {
         Ok((Response::Amended(Amendment::between(&old, &self.in_force(rule))), effects))
     }
 
-    /// What holds of the things that a rule is about, a line for each.
+    /// Describes the current settings that a rule affects, one line each, for the audit diff.
     fn in_force(&self, rule: &Rule) -> Lines {
         match rule {
             Rule::Quota(update) => {

@@ -1,5 +1,5 @@
-//! Weights of roles: how much more than its neighbours each is due (spec §8.2). A role without
-//! one weighs 1. Must not know shares. Next: `maintenance.rs`.
+//! Role weights, which scale a role's fair share relative to its siblings. The default is 1. See
+//! docs/reference/allocation.md.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use crate::state::State;
 use crate::state::command::{Change, Effect};
 
-/// A change of weights; other roles keep theirs.
+/// An update of role weights. Roles that are not listed keep theirs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WeightUpdate {
-    /// What each role shall weigh.
+    /// The new weight of each role.
     pub weights: BTreeMap<Role, Weight>,
 }
 
@@ -26,12 +26,12 @@ impl fmt::Display for WeightUpdate {
 }
 
 impl State {
-    /// The weight that was given to a role, if any was.
+    /// Returns a role's weight, if one was set.
     #[must_use]
     pub fn weight(&self, role: &Role) -> Option<&Weight> {
         self.weights.get(role)
     }
-    /// All weights that were given, by role.
+    /// Returns all weights that were set, by role.
     pub fn weights(&self) -> impl Iterator<Item = (&Role, &Weight)> {
         self.weights.iter()
     }

@@ -1,5 +1,5 @@
-//! Reading a snapshot. Everything is checked, and nothing panics: the bytes may come from a
-//! damaged disk. Next: `../../machine.rs`.
+//! Decodes a snapshot. The bytes may come from a damaged disk, so every row is validated and
+//! nothing panics.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::state::{LEVEL, State};
 /// Rebuilds a state from its chunks.
 ///
 /// # Errors
-/// When the bytes are not what [`chunks`] yields.
+/// Fails if the bytes are damaged, incomplete or from a newer build.
 pub fn thaw(chunks: impl Iterator<Item = Vec<u8>>) -> Result<State, Corrupt> {
     let mut reader = Reader::default();
     for chunk in chunks {
@@ -52,7 +52,7 @@ struct Reader {
     gone: Option<(GoneRow, Vec<(Resource, u64)>)>,
 }
 
-/// An agent whose rows are still coming.
+/// An agent whose rows are still being read.
 struct OpenAgent {
     row: AgentRow,
     confirmed: Vec<(Resource, u64)>,
@@ -63,8 +63,9 @@ struct OpenAgent {
 }
 
 impl Reader {
-    /// The rows of a chunk, by the decoder that reads log entries: one that could tell where it
-    /// stands would be a second copy of megabytes of code. So a nil marks the end.
+    /// Reads all rows of a chunk. It reuses the deserializer type of log entries, because one that
+    /// reports its position would add megabytes of generated code. An appended nil marks the end
+    /// instead.
     fn take_all(&mut self, mut chunk: Vec<u8>) -> Result<(), Corrupt> {
         const NIL: u8 = 0xc0;
         chunk.push(NIL);
@@ -76,6 +77,7 @@ impl Reader {
         while let Some(row) = next(self.rows)? {
             self.take(row)?;
         }
+        // The nil just read must be the appended one, so any further read must hit the end.
         match <()>::deserialize(&mut decoder) {
             Err(InvalidMarkerRead(_)) => Ok(()),
             Ok(()) | Err(_) => Err(Corrupt::OutOfPlace { row: self.rows }),
@@ -191,7 +193,7 @@ impl Reader {
         Ok(())
     }
 
-    /// A row of what holds for the whole cluster.
+    /// Reads a row of cluster-wide state.
     fn rule(&mut self, row: Row) {
         match row {
             Row::Quota(row) => {
@@ -226,7 +228,7 @@ impl Reader {
             | Row::GoneHeld { .. }
             | Row::Forgotten { .. }
             | Row::Alarm(_)
-            | Row::End { .. } => unreachable!("take() hands over no other"),
+            | Row::End { .. } => unreachable!("the caller passes only cluster-wide rows"),
         }
     }
 
@@ -255,7 +257,7 @@ impl Reader {
         Ok(())
     }
 
-    /// None when its number is taken.
+    /// Adds a settled operation. Returns `None` if its number is already taken.
     fn settled(&mut self, number: u64, record: OperationRecord) -> Option<()> {
         if self.state.settled.contains_key(&number) {
             return None;
@@ -269,7 +271,7 @@ impl Reader {
     }
 
     fn transaction(&mut self, mut record: TransactionRecord) {
-        // What is remembered is counted anew: it has to be what is there.
+        // Recount instead of trusting the row: the count must match the operations present.
         let is_known = |id: &&OperationId| self.state.operation(id).is_some();
         record.remembered = record.operation_ids.iter().filter(is_known).count() as u64;
         self.state.transactions.insert_mut(record.transaction_id.clone(), Arc::new(record));
@@ -293,7 +295,7 @@ impl Reader {
     }
 }
 
-/// Agents that are gone.
+/// Gone agents.
 impl Reader {
     fn close_gone(&mut self) {
         let Some((row, held)) = self.gone.take() else { return };
@@ -310,13 +312,13 @@ impl OpenAgent {
         let inconsistent = |reason: String| Corrupt::Inconsistent { agent_id, reason };
         let given = (row.confirmed_seq.0.saturating_add(1)..row.next_seq.0).map(Seq);
         if !pending.keys().copied().eq(given) {
-            return Err(inconsistent("its orders are not dense".to_owned()));
+            return Err(inconsistent("its pending orders have gaps".to_owned()));
         }
         let open = pending.values().filter(|record| !record.is_settled());
         let Fold { total, confirmed, failed } =
             fold(confirmed.into(), open.map(|record| &record.operation));
         if !failed.is_empty() {
-            return Err(inconsistent(format!("{} orders do not fold", failed.len())));
+            return Err(inconsistent(format!("{} pending orders do not apply", failed.len())));
         }
         let mut agent = Agent {
             id: row.id,
@@ -348,7 +350,7 @@ impl OpenAgent {
         };
         for executor in executors {
             if agent.executors.contains_key(&executor.name()) {
-                return Err(inconsistent("an executor is there twice".to_owned()));
+                return Err(inconsistent("duplicate executor".to_owned()));
             }
             agent.add_executor(executor);
         }
@@ -360,5 +362,5 @@ impl OpenAgent {
 }
 
 fn twice(agent_id: AgentId) -> Corrupt {
-    Corrupt::Inconsistent { agent_id, reason: "it or its work directory is there twice".to_owned() }
+    Corrupt::Inconsistent { agent_id, reason: "duplicate id or work directory".to_owned() }
 }

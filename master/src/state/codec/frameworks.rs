@@ -1,5 +1,5 @@
-//! Frameworks and what is theirs, as rows and back. What agents keep of tasks is not written: it
-//! is made again from the tasks. Next: `thaw.rs`.
+//! Snapshot rows of frameworks and their tasks. The agents' task indexes and usage are not stored;
+//! decoding rebuilds them from the tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use crate::state::State;
 use crate::state::frameworks::tasks::{Task, TaskRow};
 use crate::state::frameworks::{Connection, Framework};
 
-/// A framework without what stands in rows of its own.
+/// A framework without its tasks and operations, which have their own rows.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct FrameworkRow {
-    /// Of a removed one, its place in the order of removals.
+    /// The removal number, if the framework was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     number: Option<u64>,
     id: FrameworkId,
@@ -41,7 +41,7 @@ pub(super) struct FrameworkRow {
     removed_at: Option<Timestamp>,
 }
 
-/// All rows of frameworks.
+/// Returns the rows of all frameworks and tombstones.
 pub(super) fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
     let live = state.frameworks.values().map(|framework| (None, framework));
     let removed = state.completed_frameworks.iter().map(|(number, of)| (Some(*number), of));
@@ -84,16 +84,16 @@ fn framework_rows<'a>(
         .chain(unacknowledged)
 }
 
-/// Frameworks as their rows come.
+/// Rebuilds frameworks from their rows.
 #[derive(Default)]
 pub(super) struct Books {
     open: Option<(Option<u64>, Framework)>,
-    /// Operations that ended, each with the framework that is said to wait for it.
+    /// Settled operations, each with the framework that has yet to acknowledge it.
     unacknowledged: Vec<(FrameworkId, OperationId)>,
 }
 
 impl Books {
-    /// Takes a row of a framework; false when it is not its turn.
+    /// Reads a framework row. Returns `false` if the row is out of place.
     pub(super) fn take(&mut self, state: &mut State, row: Row) -> Result<bool, Corrupt> {
         match row {
             Row::Framework(row) => {
@@ -148,7 +148,7 @@ impl Books {
 
     fn close(&mut self, state: &mut State) -> Result<(), Corrupt> {
         let Some((number, framework)) = self.open.take() else { return Ok(()) };
-        let (framework_id, reason) = (framework.id.clone(), "it is there twice".to_owned());
+        let (framework_id, reason) = (framework.id.clone(), "duplicate framework".to_owned());
         let is_known = match number {
             None => state.frameworks.contains_key(&framework.id),
             Some(number) => state.completed_frameworks.contains_key(&number),
@@ -163,7 +163,7 @@ impl Books {
         Ok(())
     }
 
-    /// Everything is there: the names and places that were not written follow from it.
+    /// Rebuilds the indexes that are not stored, after the last row.
     pub(super) fn finish(&mut self, state: &mut State) -> Result<(), Corrupt> {
         self.close(state)?;
         let executors: Vec<_> = state
@@ -173,7 +173,7 @@ impl Books {
         for (agent_id, name) in executors {
             let framework_id = name.framework_id;
             let Some(framework) = state.frameworks.get_mut(&framework_id) else {
-                let reason = format!("an executor is on agent {agent_id}");
+                let reason = format!("unknown, but has an executor on agent {agent_id}");
                 return Err(Corrupt::FrameworkInconsistent { framework_id, reason });
             };
             Arc::make_mut(framework).arrive(&agent_id);
@@ -194,7 +194,7 @@ impl Books {
         }
         match self.unacknowledged.drain(..).find(|(whose, id)| !is_awaited(state, whose, id)) {
             Some((framework_id, id)) => {
-                let reason = format!("it does not wait for the end of operation {id}");
+                let reason = format!("unexpected unacknowledged operation {id}");
                 Err(Corrupt::FrameworkInconsistent { framework_id, reason })
             }
             None => Ok(()),
@@ -202,7 +202,7 @@ impl Books {
     }
 }
 
-/// Whether an operation has ended, and this framework knows it by a name.
+/// Returns whether an operation is settled and the framework still has an id for it.
 fn is_awaited(state: &State, framework_id: &FrameworkId, id: &OperationId) -> bool {
     let named = || {
         let record = state.operation(id).filter(|record| record.is_settled())?;
@@ -220,15 +220,15 @@ fn take_task(
         Err(Corrupt::FrameworkInconsistent { framework_id: framework.id.clone(), reason })
     };
     if task.framework_id != framework.id {
-        return inconsistent(format!("task {}/{} is another's", task.framework_id, task.task_id));
+        return inconsistent(format!("foreign task {}/{}", task.framework_id, task.task_id));
     }
     if framework.tasks.contains_key(&task.task_id) {
-        return inconsistent(format!("task {} is there twice", task.task_id));
+        return inconsistent(format!("duplicate task {}", task.task_id));
     }
     let Some(agent) = state.agent_mut(&task.agent_id) else {
         return inconsistent(format!("task {} is on an unknown agent", task.task_id));
     };
-    // The same name, in the memory of its agent.
+    // Share the id's allocation with the agent record.
     task.agent_id = agent.id.clone();
     agent.add_task(&framework.add_task(task));
     Ok(())

@@ -1,6 +1,12 @@
-//! Snapshots of the state as bytes: rows in MessagePack with field names, packed into chunks of
-//! at most [`CHUNK_BYTES_MAX`]. The same state gives the same bytes. A wire format: versioned,
-//! rows and fields are only added. Next: `codec/books.rs`.
+//! Snapshot encoding: MessagePack rows with field names, packed into chunks of at most
+//! [`CHUNK_BYTES_MAX`]. Equal states encode to equal bytes. This is a versioned storage format, so
+//! rows and fields may only be added.
+//!
+//! - `decode.rs`: validates rows and rebuilds the state
+//! - `frameworks.rs`: rows of frameworks and tasks
+//! - `ownership.rs`: rows of owners, leases and purge claims
+//!
+//! Rows appear in this order, under their serialized names:
 //!
 //! ```text
 //! Head (version, level, cluster, clock, counters)
@@ -9,16 +15,16 @@
 //! Settled (number, record)*, oldest first
 //! Transaction*, by id
 //! Key*, oldest first
-//! per framework, by id:  Framework · Task* · CompletedTask (number, task)* · Unacknowledged
-//!     (record)*, by the framework's own names
-//! the same of each removed framework that is kept, oldest first, with its number
+//! per framework, by id:  Framework · Task* · CompletedTask (number, task)*
+//!     · Unacknowledged (record)*, by framework-assigned id
+//! the same for each retained removed framework, oldest first, with its number
 //! Tombstone (id, number)*, by id
-//! Quota*, Weight*, by role, Maintenance and Acls when there are any, Guarded*, by role
+//! Quota*, Weight*, by role; Maintenance and Acls if set; Guarded*, by role
 //! Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
 //! Forgotten (work directory, id, last order)*, by work directory
 //! Alarm*
-//! End (number of rows before it)
+//! End (number of preceding rows)
 //! ```
 
 mod decode;
@@ -63,61 +69,61 @@ pub use self::decode::thaw;
 use self::frameworks::FrameworkRow;
 use self::ownership::TenureRow;
 
-/// Largest chunk. Rows are far smaller, because commands are bounded.
+/// Maximum size of a chunk. Every row fits, because command sizes are limited.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
-/// Version of the rows.
+/// Version of the row format.
 const VERSION: u32 = 1;
 
-/// Bytes that are no snapshot.
+/// The reason that a snapshot cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Corrupt {
     /// A row that cannot be decoded.
     #[error("row {row} cannot be decoded: {reason}")]
     Undecodable {
-        /// Its position.
+        /// Position of the row, from 0.
         row: u64,
-        /// The decoder's words.
+        /// The decoder's error message.
         reason: String,
     },
-    /// Written by a newer program.
+    /// The snapshot was written by a newer build.
     #[error(
-        "it needs version ≥ {version} and level ≥ {level}, and this program knows {VERSION} and \
-         {LEVEL}"
+        "the snapshot has format version {version} and feature level {level}, but this build \
+         supports only {VERSION} and {LEVEL}; upgrade this master"
     )]
     TooNew {
-        /// Of the rows.
+        /// The snapshot's format version.
         version: u32,
-        /// Of the state.
+        /// The snapshot's feature level.
         level: u32,
     },
-    /// A row where none of its kind may stand.
+    /// A row of a kind that is not allowed at its position.
     #[error("row {row} is out of place")]
     OutOfPlace {
-        /// Its position.
+        /// Position of the row, from 0.
         row: u64,
     },
-    /// The rows end too early, or one is missing.
-    #[error("{rows} rows, the last one says {said:?}")]
+    /// The snapshot is truncated or lacks a row.
+    #[error("the snapshot is incomplete: read {rows} rows, end marker count {said:?}")]
     Incomplete {
-        /// How many there are.
+        /// Number of rows read.
         rows: u64,
-        /// How many there should be, if the last row is there.
+        /// The row count in the `End` row, if there is one.
         said: Option<u64>,
     },
     /// The rows of a framework contradict each other.
     #[error("framework {framework_id}: {reason}")]
     FrameworkInconsistent {
-        /// The framework.
+        /// The framework's id.
         framework_id: FrameworkId,
-        /// What does not fit.
+        /// Description of the inconsistency.
         reason: String,
     },
-    /// Rows that contradict each other.
+    /// The rows of an agent contradict each other.
     #[error("agent {agent_id}: {reason}")]
     Inconsistent {
-        /// The agent.
+        /// The agent's id.
         agent_id: AgentId,
-        /// What does not fit.
+        /// Description of the inconsistency.
         reason: String,
     },
 }
@@ -153,7 +159,7 @@ enum Row {
     Stopping(Box<StoppingRow>),
 }
 
-/// One hold of a stopping process. A process without holds has one row without.
+/// One hold of a stopping process. A process without holds has a single row with `hold: None`.
 #[derive(Debug, Serialize, Deserialize)]
 struct StoppingRow {
     process: Process,
@@ -183,7 +189,7 @@ struct Head {
     member_changes_made: u64,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands it over like this")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 const fn is_zero(number: &u64) -> bool {
     *number == 0
 }
@@ -215,7 +221,7 @@ struct AgentRow {
     principal: Option<Principal>,
 }
 
-/// A gone agent without what it held.
+/// A gone agent without its resources, which follow in `GoneHeld` rows.
 #[derive(Debug, Serialize, Deserialize)]
 struct GoneRow {
     id: AgentId,
@@ -224,12 +230,12 @@ struct GoneRow {
     at: Timestamp,
 }
 
-/// The rows of the image, for those who only read.
+/// Returns the rows of a snapshot, for inspection.
 pub fn lines(frozen: &Frozen) -> impl Iterator<Item = impl Serialize> + '_ {
     rows(frozen)
 }
 
-/// The image as chunks of bytes, made one at a time.
+/// Encodes a snapshot lazily, one chunk at a time.
 pub fn chunks(frozen: &Frozen) -> impl Iterator<Item = Vec<u8>> + '_ {
     Chunks { rows: rows(frozen), count: 0, carried: None, is_ended: false }
 }
@@ -257,7 +263,7 @@ impl<I: Iterator<Item = Row>> Chunks<I> {
                 Row::End { rows: self.count }
             }
         };
-        Some(rmp_serde::to_vec_named(&row).expect("rows hold nothing that has no encoding"))
+        Some(rmp_serde::to_vec_named(&row).expect("every row is serializable"))
     }
 }
 
@@ -391,14 +397,14 @@ fn gone_rows(gone: &Gone) -> impl Iterator<Item = Row> + '_ {
     std::iter::once(Row::Gone(Box::new(row))).chain(held)
 }
 
-/// SHA-256 of a value's encoding.
+/// Returns the SHA-256 of a value's encoding.
 pub(super) fn digest(value: &impl Serialize) -> [u8; 32] {
     let mut hash = Sha256::new();
     encode_into(&mut hash, value);
     hash.finalize().into()
 }
 
-/// Size of a value's encoding, without making it.
+/// Returns the size of a value's encoding without allocating it.
 pub(crate) fn encoded_bytes(value: &impl Serialize) -> u64 {
     struct Count(u64);
     impl io::Write for Count {
@@ -417,5 +423,5 @@ pub(crate) fn encoded_bytes(value: &impl Serialize) -> u64 {
 
 fn encode_into(writer: &mut impl io::Write, value: &impl Serialize) {
     rmp_serde::encode::write_named(writer, value)
-        .expect("nothing here is without an encoding, and the writers take every byte");
+        .expect("all values are serializable and the writers cannot fail");
 }

@@ -1,5 +1,5 @@
-//! The rows of an agent's tenure: one for each entry, so that no row grows with the agent.
-//! Next: `thaw.rs`.
+//! Snapshot rows of an agent's `Ownership`. Each entry has its own row, so that row size does not
+//! grow with the agent.
 
 use std::iter;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(super) fn rows(tenure: &Tenure) -> impl Iterator<Item = TenureRow> {
     reservers.chain(creators).chain(leases).chain(claims)
 }
 
-/// Takes a row in; none when it is out of place.
+/// Reads one row. Returns `None` if it is out of place.
 pub(super) fn take(tenure: &mut Tenure, row: TenureRow) -> Option<()> {
     match row {
         TenureRow::Reserver(stack, id) => tenure.reservers.insert_mut(stack, id),

@@ -1,5 +1,5 @@
-//! ACCEPT as one command (spec §2.3): the resources that were offered, and what becomes of them,
-//! in order. `apply` is the only judge. Next: `frameworks.rs`.
+//! The body of an ACCEPT command: the offered resources and the operations to run on them.
+//! `frameworks/apply_accept/` decides the outcome of each. See docs/reference/operations.md.
 
 use std::fmt;
 
@@ -10,45 +10,44 @@ use resources::types::id::{AgentId, FrameworkId, OperationId};
 use resources::types::role::Role;
 use serde::{Deserialize, Serialize};
 
-/// An ACCEPT whose offers were taken.
+/// An ACCEPT whose offers the leader has validated and consumed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accept {
-    /// Who accepts.
+    /// The accepting framework.
     pub framework_id: FrameworkId,
     /// The agent of all the offers.
     pub agent_id: AgentId,
-    /// The role that they were made to.
+    /// The role that the offers were allocated to.
     pub role: Role,
-    /// What they held, in unallocated form.
+    /// The offered resources, without allocation info.
     pub offered: Vec<Resource>,
-    /// What is to be done, in order. Orders are named after the command: `<name>.<n>`, from 1,
-    /// for each order that it comes to.
+    /// The operations, in order. The resulting orders get the ids `<name>.<n>`, from 1.
     pub steps: Vec<Step>,
 }
 
 /// One operation of an ACCEPT.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// A change of resources.
+    /// An operation on reservations or volumes.
     Operate {
-        /// The framework's own name for it: it wants to hear what became of it.
+        /// The framework-assigned operation id. Setting it requests status updates.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         own_id: Option<OperationId>,
-        /// What, or why the edge refuses it.
+        /// The operation, or the error with which the API layer rejected it.
         operation: Result<Operation, String>,
     },
-    /// LAUNCH: each task by itself.
+    /// LAUNCH: each task succeeds or fails independently.
     Launch {
-        /// The tasks, each with its executor as Mesos has it.
+        /// The tasks, each with its own executor as in Mesos.
         tasks: Vec<LaunchedTask>,
     },
-    /// LAUNCH_GROUP: all or none.
+    /// LAUNCH_GROUP: all tasks launch or none does.
     LaunchGroup {
-        /// Who runs them.
+        /// The executor that runs the group.
         executor: ExecutorInfo,
-        /// The tasks.
+        /// The tasks of the group.
         tasks: Vec<TaskInfo>,
-        /// Why the edge refuses all of them.
+        /// Set if the API layer rejected the group.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         refused: Option<TaskRefusal>,
     },
@@ -57,22 +56,22 @@ pub enum Step {
 /// One task of a LAUNCH.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchedTask {
-    /// The task.
+    /// The task's definition.
     pub task: TaskInfo,
-    /// Who runs it, when it is no command.
+    /// The task's executor. `None` for a command task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub executor: Option<ExecutorInfo>,
-    /// Why the edge refuses it.
+    /// Set if the API layer rejected the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<TaskRefusal>,
 }
 
-/// Why a task never runs: its framework hears TASK_ERROR.
+/// The reason that a task is rejected with TASK_ERROR.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskRefusal {
-    /// REASON_TASK_INVALID, REASON_TASK_UNAUTHORIZED, or those of groups.
+    /// REASON_TASK_INVALID, REASON_TASK_UNAUTHORIZED, or their task group equivalents.
     pub reason: StatusReason,
-    /// In words.
+    /// The message of the status update.
     pub message: String,
 }
 

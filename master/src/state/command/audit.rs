@@ -1,7 +1,6 @@
-//! The trail of requests. Whatever the log decides stands in the log, with who asked and from
-//! where, and the digest over all entries binds it. Requests that were refused before that, or only
-//! tried, are told to the log afterwards, many at a time. Must not know where they came in. Next:
-//! `amendment.rs`.
+//! Audit log support. Every applied command is already in the Raft log with its principal and
+//! source, covered by the digest chain. Dry runs and requests that the API layer denied never
+//! become commands, so they are recorded afterwards, in batches.
 
 use std::fmt;
 
@@ -12,52 +11,52 @@ use serde::{Deserialize, Serialize};
 
 use super::{CommandKind, SourceAddr};
 
-/// A request that the log did not decide.
+/// A request that the API layer answered without a command. Identical ones are merged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EdgeRequest {
-    /// Wall time of the first one.
+    /// Wall time of the first occurrence.
     pub at: Timestamp,
-    /// Who asked, as far as that was proved.
+    /// The authenticated principal, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<Principal>,
-    /// From where: an address without its port, as many come from one.
+    /// The caller's address without the port, so that requests from one host are merged.
     pub source: SourceAddr,
-    /// What for: Mesos' name of the call, or the endpoint.
+    /// The Mesos call name or the endpoint.
     pub call: Text,
-    /// What came of it.
+    /// The outcome of the request.
     pub outcome: EdgeOutcome,
-    /// How many there were of this kind.
+    /// Number of merged occurrences.
     pub times: u32,
-    /// What it was about, where it was read so far.
+    /// The request's target, if the request was parsed that far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<Subject>,
 }
 
-/// What a request wanted to change, in few words.
+/// A short summary of the change that a request asked for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Subject {
-    /// Its one agent.
+    /// The target agent, if there is exactly one.
     pub agent_id: Option<AgentId>,
-    /// What it would have taken.
+    /// The resources that the request would have consumed.
     pub before: Vec<Text>,
-    /// What it would have made.
+    /// The resources that the request would have produced.
     pub after: Vec<Text>,
 }
 
-/// What came of a request without the log.
+/// The outcome of a request that did not become a command.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum EdgeOutcome {
-    /// It was a dry run.
+    /// The request was a dry run.
     Tried,
-    /// It was refused.
+    /// The request was rejected.
     Refused {
-        /// With this HTTP status.
+        /// The HTTP status code.
         status: u16,
-        /// And these words.
+        /// The error message.
         reason: Text,
     },
-    /// It is permitted, and is carried out beside the state: a change of the members. If it fails,
-    /// a refusal follows.
+    /// An authorized membership change started outside the state machine. If it fails, a `Refused`
+    /// record follows.
     Begun,
 }
 
@@ -73,9 +72,9 @@ impl fmt::Display for EdgeRequest {
 }
 
 impl CommandKind {
-    /// The one agent that a request is about.
+    /// Returns the single agent that a request targets, if any.
     #[must_use]
-    #[expect(clippy::wildcard_enum_match_arm, reason = "most are about none, or are no requests")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most commands target no single agent")]
     pub fn agent_id(&self) -> Option<&AgentId> {
         match self {
             Self::Operate { agent_id, .. }
@@ -94,7 +93,7 @@ impl CommandKind {
         }
     }
 
-    /// Whether somebody outside asks for this, rather than the cluster itself.
+    /// Returns whether the command comes from an external request and not from the cluster itself.
     #[must_use]
     pub const fn is_request(&self) -> bool {
         match self {

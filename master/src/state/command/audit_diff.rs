@@ -1,5 +1,5 @@
-//! What a request has changed, in words, where it is no operation on resources: those name what
-//! they take and make themselves. Changes nothing. Next: `codec.rs`.
+//! Before-and-after descriptions for the audit log, for commands other than resource operations. An
+//! operation already names the resources that it consumes and produces.
 
 use std::collections::BTreeSet;
 
@@ -12,16 +12,17 @@ use super::{CommandKind, level};
 use crate::state::State;
 use crate::state::reservations::safeguards::name_of;
 
-/// What was changed. The digest covers these words: they change with a level alone.
+/// The lines that a command removed and added. They are part of the digest, so their wording can
+/// change only with a feature level.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Amendment {
-    /// What held, and holds no more.
+    /// Lines that were true only before the command.
     pub before: Vec<String>,
-    /// What holds in its place.
+    /// Lines that are true only after it.
     pub after: Vec<String>,
 }
 
-/// What holds of some things, a line for each.
+/// A description of some objects, one line each.
 pub(crate) type Lines = BTreeSet<String>;
 
 impl Amendment {
@@ -32,9 +33,9 @@ impl Amendment {
 }
 
 impl State {
-    /// What holds of the things that an operator's command is about; none where it says that
-    /// itself, or nobody asks.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "a further one needs a level of its own")]
+    /// Describes the objects that an operator's command affects. Returns `None` for commands that
+    /// have no audit diff.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "adding a command needs a feature level")]
     pub(crate) fn concerned(&self, kind: &CommandKind) -> Option<Lines> {
         if self.level() < level::AMENDMENTS {
             return None;
@@ -57,7 +58,7 @@ impl State {
         })
     }
 
-    /// What that command has made of them.
+    /// Compares the affected objects with their description from before the command.
     pub(crate) fn amended(&self, old: &Lines, kind: &CommandKind) -> Amendment {
         Amendment::between(old, &self.concerned(kind).unwrap_or_default())
     }

@@ -1,4 +1,4 @@
-//! Commands on one line each, as logs and golden scripts show them. Next: `../effect.rs`.
+//! One-line formatting of commands, for logs and golden scripts.
 
 use std::fmt;
 
@@ -10,10 +10,7 @@ use super::rejection::list;
 use crate::state::operations::transactions::Member;
 
 impl fmt::Display for CommandKind {
-    #[expect(
-        clippy::too_many_lines,
-        reason = "one arm for each command, and none decides anything"
-    )]
+    #[expect(clippy::too_many_lines, reason = "one simple arm for each command")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::FormCluster { cluster_id } => write!(f, "form-cluster {cluster_id}"),

@@ -1,5 +1,4 @@
-//! What a command asks of the shell of the leader, and what it changed for those who watch.
-//! Next: `rejection.rs`.
+//! The effects of a command: messages for the leader to send, and changes for event subscribers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,23 +20,23 @@ use crate::state::reservations::ownership::leases::Warning;
 use crate::state::reservations::ownership::purges::{PurgeId, Scope};
 use crate::state::reservations::safeguards::Safeguarded;
 
-/// What the shell of the leader does after a command; everything here can be derived from the
-/// state again.
+/// An action for the leader to take after a command. Effects are not stored: a new leader derives
+/// what it must resend from the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Give the agent the order of this operation.
+    /// Send this operation's order to its agent.
     Order(Arc<OperationRecord>),
-    /// Tell the agent that outcomes up to here are replicated.
+    /// Acknowledge to the agent that its outcomes through this order are replicated.
     Acknowledge(AgentId, Seq),
-    /// How the agent's disk compares has changed while it was there: say to it what follows.
+    /// Send a connected agent its changed sync status.
     Resync(AgentId),
-    /// Ask this of the agent, after the orders before it.
+    /// Send an instruction to the agent, after all earlier orders.
     Instruct(AgentId, Box<Instruction>),
-    /// Tell the framework.
+    /// Send a notice to the framework.
     Tell(FrameworkId, Box<Notice>),
-    /// What the agent has, or what of it is free, is not what it was: offers look again.
+    /// Update the allocator, because the agent's total or free resources changed.
     CapacityChanged(AgentId),
-    /// Tell whoever watches.
+    /// Publish a change to event subscribers.
     Change(Change),
 }
 
@@ -58,93 +57,94 @@ impl fmt::Display for Effect {
     }
 }
 
-/// Something that changed, for those who watch.
+/// A state change that is published to event subscribers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// The cluster has its id.
+    /// The cluster id was set.
     ClusterFormed(ClusterId),
-    /// A leader has announced itself.
+    /// A leader started its term.
     LeaderAnnounced(MasterId, Term),
-    /// A new agent.
+    /// A new agent registered.
     AgentAdded(AgentId, CheckpointId),
-    /// An agent came back changed.
+    /// An agent's record changed.
     AgentUpdated(AgentId),
-    /// An agent goes on under another id.
+    /// An agent continues under a new id.
     AgentSuperseded {
-        /// The id that is gone.
+        /// The previous id.
         old: AgentId,
-        /// The id it has now.
+        /// The new id.
         new: AgentId,
     },
-    /// An agent has been silent for some time.
+    /// An agent exceeded its ping timeout.
     AgentAway(AgentId),
-    /// An agent is back, and what it was meanwhile.
+    /// An agent returned from the given absence.
     AgentReturned(AgentId, Presence),
-    /// An agent has been away for too long.
+    /// An agent's absence timed out.
     AgentUnreachable(AgentId),
-    /// An agent has left in order.
+    /// An agent shut down gracefully.
     AgentUnregistered(AgentId),
-    /// An agent was given up, after what it held.
+    /// An agent was marked gone. Follows the events for its reservations and volumes.
     AgentGone(AgentId),
-    /// Nothing hung on an agent that nobody waited for any more.
+    /// An absent agent was garbage-collected.
     AgentForgotten(AgentId),
-    /// Something reserved was given up with its agent.
+    /// A reservation was dropped because its agent was marked gone.
     ReservationGone {
-        /// The agent.
+        /// The gone agent.
         agent_id: AgentId,
-        /// What it was.
+        /// The reserved resource.
         resource: Box<Resource>,
     },
-    /// A volume was given up with its agent.
+    /// A volume was dropped because its agent was marked gone.
     VolumeGone {
-        /// The agent.
+        /// The gone agent.
         agent_id: AgentId,
-        /// What it was.
+        /// The volume.
         resource: Box<Resource>,
     },
-    /// An operation ended.
+    /// An operation reached a terminal state.
     OperationSettled(OperationId, OperationState),
-    /// A transaction stands elsewhere, because one of its operations ended.
+    /// A transaction changed state because one of its operations settled.
     TransactionMoved(TransactionId, TransactionState),
-    /// A framework is subscribed, for the first time or again.
+    /// A framework subscribed or resubscribed.
     FrameworkSubscribed(FrameworkId),
-    /// A framework says other things of itself.
+    /// A framework's info or suppressed roles changed.
     FrameworkUpdated(FrameworkId),
     /// A framework's stream ended.
     FrameworkDisconnected(FrameworkId),
-    /// A framework is no more.
+    /// A framework was removed.
     FrameworkRemoved(FrameworkId),
-    /// A task is launched.
+    /// A task was launched.
     TaskAdded(Arc<Task>),
-    /// A task stands elsewhere.
+    /// A task changed state.
     TaskMoved(Arc<Task>),
-    /// Quotas of these roles are others, by UPDATE_QUOTA or REMOVE_QUOTA.
+    /// UPDATE_QUOTA or REMOVE_QUOTA changed the quotas of these roles.
     QuotaUpdated(Vec<Role>),
-    /// Roles have a quota that had none, by SET_QUOTA.
+    /// SET_QUOTA gave these roles a quota.
     QuotaSet(Vec<Role>),
-    /// Machines are scheduled otherwise: that is about these agents.
+    /// The maintenance schedule was replaced, which affects these agents.
     MaintenanceScheduled(Vec<AgentId>),
-    /// An agent's machine is down: its tasks are lost, and it may not come back before it is up.
+    /// An agent's machine went down. Its tasks are lost, and it cannot register until the machine
+    /// is up.
     AgentShutDown(AgentId),
     /// Machines are up again.
     MachinesUp(Vec<MachineId>),
-    /// Roles weigh otherwise.
+    /// The weights of these roles changed.
     WeightsUpdated(Vec<Role>),
-    /// Other access control lists are in force.
+    /// The access control lists changed.
     AclsReplaced,
-    /// Owners in a role are guarded from now on, or no longer.
+    /// The owner guard of a role was turned on or off.
     GuardUpdated(Role),
-    /// Volumes are protected, thrown away, or no longer so.
+    /// Volumes were protected, unprotected, trashed or restored.
     Safeguarded(Box<Safeguarded>),
-    /// A reservation is given back soon, unless it is renewed.
+    /// A reservation's lease expires soon unless it is renewed.
     LeaseExpiring(Box<Warning>),
-    /// A purge has begun.
+    /// A purge started.
     PurgeStarted(PurgeId, Arc<Scope>),
-    /// A purge is through with an agent.
+    /// A purge finished on one agent.
     PurgeLeft(PurgeId, AgentId),
-    /// A purge was stopped.
+    /// A purge was cancelled.
     PurgeCancelled(PurgeId),
-    /// An operator must look.
+    /// An alarm was raised.
     AlarmRaised(String),
 }
 

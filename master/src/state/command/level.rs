@@ -1,34 +1,38 @@
-//! Feature levels: what `apply` does and how bytes look, as a number. A command raises the level in
-//! force once every master knows it, and nothing of a higher one is proposed or recorded before.
+//! Feature levels, which version the behaviour of `apply` and the stored formats for rolling
+//! upgrades. A command raises the active level once all masters support it. Until then nothing from
+//! the higher level is proposed or stored.
 
-/// That of a new cluster, until its masters have met.
+/// The level of a new cluster, until its masters have exchanged their supported levels.
 pub const FIRST: u32 = 1;
-/// Replicated access control lists, and refused requests in the trail.
+/// Replicated access control lists, and denied requests in the audit log.
 pub const SECURITY: u32 = 2;
 /// Protected volumes, and the trash.
 pub const SAFEGUARDS: u32 = 3;
 /// The owner guard.
 pub const OWNERS: u32 = 4;
-/// Leases, purges, the record of which framework made what, and changes of members in the trail.
+/// Leases, purges, framework ownership of resources, and membership changes in the audit log.
 pub const TENURE: u32 = 5;
-/// Changes of members as operations.
+/// Membership changes as operations.
 pub const MEMBERS: u32 = 6;
-/// What rules replace and what refused requests were about, in the trail; events of safeguards.
+/// Audit diffs of rules, subjects of denied requests, and safeguard events.
 pub const PARTICULARS: u32 = 7;
-/// What commands about agents, safeguards, leases and frameworks have changed, in the trail.
+/// Audit diffs of commands on agents, safeguards, leases and frameworks.
 pub const AMENDMENTS: u32 = 8;
-/// Registrations that tell a large total by its quick digest.
+/// Quick digests of large totals in registrations.
 pub const QUICK_DIGESTS: u32 = 9;
-/// Safety fixes to `apply` after the first release:
+/// Safety fixes to `apply`:
 ///
-/// - Resources stay in use until their agent confirms the end of their user, and a registration
-///   records processes that the log does not know (`tasks/release.rs`).
-/// - A crowded key table drops keys older than five minutes, and has higher limits (`keys.rs`).
+/// - Resources stay in use until their agent confirms that their user has ended, and a registration
+///   records processes that the log does not know (`frameworks/tasks/release.rs`).
+/// - A crowded key table drops keys older than five minutes, and has higher limits
+///   (`operations/idempotency.rs`).
 /// - Removed frameworks with an issued id leave no tombstone (`frameworks/removal.rs`).
-/// - An expired lease is marked, and an ACCEPT of its resources is void (`tenure/leases.rs`).
-/// - Reservations on unreachable and unregistered agents count against quota (`quota.rs`).
+/// - An expired lease is marked, and an ACCEPT of its resources is void
+///   (`reservations/ownership/leases.rs`).
+/// - Reservations on unreachable and unregistered agents count against quota (`cluster/quota.rs`).
 /// - An agent that is ahead of the log is admitted as diverged, and the alarm about its differences
-///   names only the first few (`reconcile.rs`).
-/// - Agents are bound to principals (`agent_principal.rs`).
-/// - The message of a refused task quotes at most 16 resources (`judge/launch.rs`).
+///   names only the first few (`agents/reconcile/`).
+/// - Agents are bound to principals (`agents/principal.rs`).
+/// - The message of a rejected task quotes at most 16 resources
+///   (`frameworks/apply_accept/launch.rs`).
 pub const HARDENING: u32 = 10;

@@ -1,22 +1,22 @@
-//! Named limits of the state, and for how long it remembers. Raising or lowering one changes what
-//! `apply` does, so that it is keyed on the level of the state.
+//! Size and retention limits of the state. Changing one changes what `apply` does, so it needs a
+//! new feature level.
 
 use std::time::Duration;
 
 use crate::state::operations::idempotency::{KeyLimits, KeyUsage};
 
-/// Unconfirmed orders per agent; beyond it operations are refused.
+/// Unconfirmed orders per agent. Further operations are rejected.
 pub const PENDING_ORDERS_MAX: usize = 4_096;
-/// Ended operations that are kept for those who ask. A pending one is never forgotten, and
-/// a transaction only with the last of its operations.
+/// Settled operations retained for queries. Pending operations are never evicted, and a transaction
+/// is evicted with its last operation.
 pub const SETTLED_OPERATIONS_MAX: usize = 100_000;
-/// Operations of one transaction.
+/// Operations per transaction.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 1_024;
 /// Bytes of an idempotency key.
 pub const KEY_BYTES_MAX: usize = 128;
-/// How long a key is kept, in cluster time, unless the table is crowded.
+/// Retention of a key in cluster time, unless the table is crowded.
 pub const KEY_RETENTION: Duration = Duration::from_secs(3_600);
-/// How long a key is kept however crowded the table is.
+/// Retention of a key when the table is crowded.
 pub const KEY_RETENTION_MIN: Duration = Duration::from_secs(300);
 /// Limits of the key table. One principal can make 1,600 keyed calls a second indefinitely.
 pub const KEYS: KeyLimits = KeyLimits {
@@ -30,41 +30,40 @@ pub const KEYS_BEFORE_HARDENING: KeyLimits = KeyLimits {
     principal: KeyUsage { keys: 20_000, bytes: 32 << 20 },
     cluster: KeyUsage { keys: 200_000, bytes: 256 << 20 },
 };
-/// Keys that one command forgets at most, so that no command is slow.
+/// Keys that one command may expire, which bounds its latency.
 pub const KEYS_EXPIRED_AT_ONCE_MAX: usize = 1_024;
-/// Alarms that are kept.
+/// Retained alarms.
 pub const ALARMS_MAX: usize = 100;
-/// Operations, and volumes, that a refusal names as standing in the way.
+/// Blocking operations, volumes or tasks that a rejection lists.
 pub const BLOCKING_OBJECTS_MAX: usize = 16;
 /// Objects in each list of an agent's differences. Recreating one takes up to two orders, and all
 /// of them must fit among the agent's pending orders.
 pub const DIVERGING_OBJECTS_MAX: usize = 2_000;
-/// Encoded size at which such a list ends. Both lists must fit into one log entry.
+/// Encoded size at which a list of differences is truncated. Both lists must fit into one log
+/// entry.
 pub const DIVERGING_BYTES_MAX: u64 = 320 << 10;
-/// Bytes of one encoded command, so that it fits an entry and its record a snapshot chunk.
+/// Bytes of one encoded command, so that it fits a log entry and its record fits a snapshot chunk.
 pub const COMMAND_BYTES_MAX: u64 = 768 << 10;
 /// Bytes of the access control lists.
 pub const ACL_BYTES_MAX: u64 = 512 << 10;
-/// Refused and dry requests that one command records.
+/// Denied requests and dry runs that one command records.
 pub const EDGE_REQUESTS_MAX: usize = 256;
-/// Tasks of one framework that ended and are acknowledged: the last ones are kept for those who
-/// look (spec §4.5).
+/// Completed tasks retained per framework.
 pub const COMPLETED_TASKS_MAX: usize = 1_000;
-/// Removed frameworks that are kept as they ended (spec §4.2). That they were is kept for ever.
+/// Removed frameworks retained with their details. Older ids still cannot be reused.
 pub const COMPLETED_FRAMEWORKS_MAX: usize = 50;
-/// Operations of one framework which bear its own name and whose end it has not acknowledged.
-/// None is forgotten before: beyond it, operations with a name are refused.
+/// Unacknowledged operations with a framework-assigned id, per framework. None is evicted, so
+/// further operations with an id are rejected.
 pub const NAMED_OPERATIONS_MAX: usize = 10_000;
-/// Agents that are gone of which what they held is kept for those who look: the last ones. That
-/// they are gone is kept for ever.
+/// Gone agents whose resources are retained. Older ones stay gone but lose that list.
 pub const GONE_AGENTS_REMEMBERED_MAX: u64 = 1_000;
-/// Purges that have ended and are kept for those who look.
+/// Retained purges that have ended.
 pub const ENDED_PURGES_MAX: usize = 100;
-/// What one command does for the leases and purges of an agent at most, so that none is slow.
+/// Lease and purge steps per command, which bounds its latency.
 pub const RECLAIM_STEPS_MAX: usize = 256;
 
-/// Changes of the members that are on record.
+/// Retained membership changes.
 pub const MEMBER_OPERATIONS_MAX: usize = 256;
 
-/// Of them, those that have not ended; a further one fails at once.
+/// Pending membership changes. A further one fails immediately.
 pub const MEMBER_OPERATIONS_PENDING_MAX: usize = 8;

@@ -1,7 +1,12 @@
-//! What the log can ask of the state, and what comes back: commands, responses and effects,
-//! all plain data. Log entries are a wire format: fields are only ever added, with
-//! `#[serde(default)]`. Must not know who leads or how bytes travel. Next:
-//! `command/response.rs`, `command/display.rs`, `effect.rs`.
+//! The inputs and outputs of the state machine, all plain data. Commands are stored in the Raft
+//! log, so fields may only be added, with `#[serde(default)]`, and serialized names never change.
+//!
+//! - `accept.rs`: the body of an ACCEPT command
+//! - `response.rs`, `rejection/`: replicated results
+//! - `effect.rs`, `notice.rs`: messages and events that the leader sends afterwards
+//! - `audit.rs`, `audit_diff.rs`: data for the audit log
+//! - `level.rs`, `limits.rs`: feature levels and size limits
+//! - `display.rs`: one-line formatting
 
 pub mod accept;
 pub mod audit;
@@ -49,7 +54,7 @@ use super::operations::transactions::{Member, TransactionId};
 use super::reservations::ownership::purges::{PurgeId, Scope};
 use super::reservations::safeguards::{Care, VolumeName};
 
-/// Where a command came from: `address:port` of the caller, or the name of this program's part.
+/// The origin of a command: the caller's `address:port`, or the name of an internal component.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SourceAddr(pub Text);
@@ -63,270 +68,268 @@ impl fmt::Display for SourceAddr {
 /// One command of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// Who asks; none when authentication is off or the cluster itself asks.
+    /// The caller. `None` if authentication is off or the command is internal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<Principal>,
-    /// Where it came from, for the audit.
+    /// The command's origin, for the audit log.
     pub source: SourceAddr,
-    /// The caller's own name for it: a repeat is answered and not executed again.
+    /// The caller's idempotency key. A retry gets the stored response and is not executed again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<IdempotencyKey>,
-    /// Versions that agents must not have moved from.
+    /// Precondition: the resource version that each listed agent must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub if_versions: BTreeMap<AgentId, u64>,
-    /// What is asked.
+    /// The requested change.
     pub kind: CommandKind,
 }
 
-/// What a command asks.
+/// The change that a command requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommandKind {
-    /// Give the cluster its id; the first command ever.
+    /// Set the cluster id. This is the first command in the log.
     FormCluster {
         /// A random id.
         cluster_id: ClusterId,
     },
-    /// The first command of a term: who leads and where clients find it.
+    /// Record the leader and its address. This is the first command of each term.
     TakeOffice {
-        /// The leader.
+        /// The leader's id.
         master_id: MasterId,
-        /// Its public address.
+        /// The leader's public address.
         advertise: String,
-        /// Its term.
+        /// The leader's Raft term.
         term: Term,
     },
-    /// Admit an agent, or take note of what changed about a known one.
+    /// Admit a new agent or update a known one.
     RegisterAgent(Box<Registration>),
     /// Run an operation on an agent.
     Operate {
-        /// Where.
+        /// The target agent.
         agent_id: AgentId,
-        /// Its fresh name.
+        /// A new, unique id for the operation.
         operation_id: OperationId,
-        /// What.
+        /// The operation to run.
         operation: Operation,
     },
-    /// Change what stands between volumes and their end: of all of them or of none.
+    /// Protect, unprotect, trash or restore volumes, atomically.
     Safeguard {
-        /// Where.
+        /// The agent that has the volumes.
         agent_id: AgentId,
-        /// Which.
+        /// The volumes to change.
         volumes: Vec<Resource>,
-        /// How.
+        /// The change to make.
         care: Care,
     },
-    /// Destroy a volume whose time in the trash is over.
+    /// Destroy a volume whose retention time in the trash has passed.
     EmptyTrash {
-        /// Where.
+        /// The agent that has the volume.
         agent_id: AgentId,
-        /// The operation's fresh name.
+        /// A new, unique id for the DESTROY operation.
         operation_id: OperationId,
-        /// Which.
+        /// The volume's role and id.
         volume: VolumeName,
-        /// Only while it is this time that is over.
+        /// The expected deadline. The command is ignored if the volume now has another.
         until: Timestamp,
     },
-    /// Begin the time to live of reservations anew.
+    /// Restart the leases of reservations.
     Renew {
-        /// Where.
+        /// The agent that has the reservations.
         agent_id: AgentId,
-        /// Anything of each; amounts do not count.
+        /// A resource from each reservation. Amounts are ignored.
         resources: Vec<Resource>,
     },
-    /// Destroy and unreserve everything that is there now of a scope, as soon as each can be.
+    /// Destroy and unreserve everything that is currently in a scope, as each object becomes idle.
     Purge {
-        /// What.
+        /// Selects the reservations and volumes.
         scope: Scope,
     },
     /// Stop a purge.
     CancelPurge {
-        /// Which.
+        /// The purge to stop.
         purge_id: PurgeId,
     },
-    /// Do what leases and purges ask for on an agent by now.
+    /// Run the lease and purge steps that are due on an agent.
     Reclaim {
-        /// Where.
+        /// The target agent.
         agent_id: AgentId,
-        /// A fresh name, after which its operations are named.
+        /// A new, unique prefix for the ids of the resulting operations.
         name: OperationId,
     },
-    /// Run several operations on one or many agents, all or none.
+    /// Run several operations on one or more agents, atomically.
     Transact {
-        /// Its fresh name.
+        /// A new, unique id for the transaction.
         transaction_id: TransactionId,
         /// The operations, in order.
         members: Vec<Member>,
     },
-    /// An agent has carried out its orders up to `upto`.
+    /// Record that an agent has executed its orders through `upto`.
     Confirm {
-        /// Who.
+        /// The reporting agent.
         agent_id: AgentId,
-        /// Cumulative.
+        /// The last executed order. Confirmation is cumulative.
         upto: Seq,
-        /// Those which failed, with the agent's words.
+        /// The orders that failed, with the agent's error messages.
         exceptions: BTreeMap<Seq, String>,
     },
-    /// How an agent whose digest differed differs, for the record.
+    /// Record the differences between the log and an agent that is out of sync.
     RecordDivergence {
-        /// Who.
+        /// The regressed or diverged agent.
         agent_id: AgentId,
-        /// What it holds and the log does not know.
+        /// Resources on the agent that the log lacks.
         foreign: Vec<Resource>,
-        /// What the log knows and it does not hold.
+        /// Resources in the log that the agent lacks.
         missing: Vec<Resource>,
-        /// What it holds, as a digest, and at which order.
+        /// The disk state that the lists were computed from.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         held: Option<Held>,
     },
-    /// What becomes of each object that an agent holds otherwise than the log says. Nothing on
-    /// its disk is touched.
+    /// Resolve the differences between an agent and the log. Nothing on its disk is deleted.
     Reconcile {
-        /// Who.
+        /// The regressed or diverged agent.
         agent_id: AgentId,
-        /// What the operator saw: void when the agent holds something else by now.
+        /// The disk state that the operator saw. The command is rejected if it has changed.
         held: Held,
-        /// One for each object that differs.
+        /// One choice per differing object.
         choices: Vec<Choice>,
     },
-    /// The masters were restored from a backup: what agents did after it is not in this log.
+    /// Start a new incarnation after a restore from a backup, which lost all later entries.
     NewIncarnation {
-        /// Higher than every one before.
+        /// The new number, higher than all earlier ones.
         incarnation: Incarnation,
     },
-    /// Bring a feature level into force that all masters know.
+    /// Activate a feature level that all masters support.
     RaiseLevel {
-        /// Higher than the one in force.
+        /// The new level, higher than the active one.
         level: u32,
     },
-    /// Admit a framework, or take note of its new subscription. Ends an absence.
+    /// Add a framework or record its resubscription, which cancels its failover timeout.
     Subscribe {
-        /// The id that it was given, or any of the right form; none for a new one.
+        /// The framework's existing id, which need not come from this cluster. `None` assigns one.
         framework_id: Option<FrameworkId>,
-        /// What it says of itself.
+        /// The framework's info and offer settings.
         subscription: Box<Subscription>,
     },
-    /// Take another info of a subscribed framework.
+    /// Replace the info of a subscribed framework.
     UpdateFramework {
-        /// Which.
+        /// The framework to update.
         framework_id: FrameworkId,
-        /// What it says of itself now.
+        /// The new info and offer settings.
         subscription: Box<Subscription>,
     },
-    /// Change the roles that a framework wants no offers for.
+    /// Set the roles for which a framework wants no offers.
     SetSuppressed {
-        /// Which.
+        /// The framework to update.
         framework_id: FrameworkId,
-        /// All of them from now on.
+        /// The complete new set of suppressed roles.
         suppressed: BTreeSet<Role>,
     },
-    /// Frameworks whose streams ended: the time of their failover begins. One that has
-    /// subscribed again since, by its epoch, is left alone.
+    /// Start the failover timeout of frameworks whose streams ended. A framework that has
+    /// resubscribed since has a newer epoch and is skipped.
     Disconnect {
-        /// Which, and the epoch of the stream that ended.
+        /// Each framework with the epoch of the stream that ended.
         frameworks: Vec<(FrameworkId, u64)>,
-        /// Least time that each is given, whatever its own says: a new leader ends the streams
-        /// of frameworks that did not leave.
+        /// Minimum failover timeout. A leader change ends the streams of healthy frameworks, which
+        /// need time to reconnect.
         #[serde(default)]
         grace: Duration,
     },
-    /// Remove a framework: TEARDOWN, or the end of its failover time.
+    /// Remove a framework on TEARDOWN or when its failover timeout expires.
     RemoveFramework {
-        /// Which.
+        /// The framework to remove.
         framework_id: FrameworkId,
-        /// Only while its absence is still this one; none for TEARDOWN.
+        /// The absence that timed out; the command is ignored if it has ended. `None` for TEARDOWN.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         witness: Option<Absence>,
     },
     /// Use offered resources.
     Accept {
-        /// Its fresh name.
+        /// A new, unique prefix for the ids of the resulting orders.
         name: OperationId,
-        /// What is accepted.
+        /// The offered resources and the operations on them.
         accept: Box<Accept>,
     },
-    /// End a task. It is asked of its agent until the task has ended.
+    /// Kill a task. The kill is resent to its agent until the task has ended.
     Kill {
-        /// Whose.
+        /// The task's framework.
         framework_id: FrameworkId,
-        /// Which.
+        /// The task to kill.
         task_id: TaskId,
-        /// How long it may take to end by itself; its own policy when none.
+        /// The kill grace period. `None` uses the task's kill policy.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         grace: Option<Duration>,
     },
-    /// What tasks and executors of an agent came to.
+    /// Record task status updates and executor exits from an agent.
     UpdateTasks {
-        /// Which agent.
+        /// The reporting agent.
         agent_id: AgentId,
-        /// Changes of state, in order.
+        /// Status updates, in order.
         updates: Vec<StatusUpdate>,
         /// Executors that ended.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         exited: Vec<ExecutorExit>,
     },
-    /// The framework has a terminal status: the task may be forgotten.
+    /// Record the acknowledgement of a task status. A terminal one completes the task.
     AcknowledgeTask {
-        /// Whose.
+        /// The task's framework.
         framework_id: FrameworkId,
-        /// Which.
+        /// The task whose status is acknowledged.
         task_id: TaskId,
-        /// Which status.
+        /// The UUID of the status update.
         uuid: UpdateId,
     },
-    /// The framework has the final status of its operation.
+    /// Record the acknowledgement of an operation's final status.
     AcknowledgeOperation {
-        /// Whose.
+        /// The operation's framework.
         framework_id: FrameworkId,
-        /// The framework's own name for it.
+        /// The framework-assigned operation id.
         own_id: OperationId,
-        /// Which status.
+        /// The UUID of the status update.
         uuid: UpdateId,
     },
-    /// Set what holds for the whole cluster.
+    /// Change a cluster-wide setting.
     SetRule(Box<Rule>),
-    /// Agents that were silent for one ping timeout. One that is not here is left alone.
+    /// Mark agents as away after a ping timeout. Agents that are already absent are skipped.
     Depart {
-        /// Which, and the cluster time at which each is unreachable.
+        /// Each agent with the cluster time at which it becomes unreachable.
         agents: Vec<(AgentId, Timestamp)>,
     },
-    /// An agent is there although the log says that it is away.
+    /// End the absence of an agent that is responding again.
     Return {
-        /// Which.
+        /// The agent that returned.
         agent_id: AgentId,
-        /// Only while it is away for this time.
+        /// The epoch of the absence. The command is ignored if it is not the current one.
         epoch: u64,
     },
-    /// An agent has been away for too long.
+    /// Mark an agent unreachable after its absence has timed out.
     MarkUnreachable {
-        /// Which.
+        /// The absent agent.
         agent_id: AgentId,
-        /// Only while its absence is still this one.
+        /// The absence that timed out. The command is ignored if it has ended.
         witness: Away,
     },
-    /// An agent has ended its tasks and leaves. What it holds waits for its return.
+    /// Record an agent's graceful shutdown. Its reservations and volumes are kept.
     Unregister {
-        /// Which.
+        /// The agent that is shutting down.
         agent_id: AgentId,
     },
-    /// Give an agent up for good, with everything that it holds.
+    /// Remove an agent permanently, with its reservations and volumes.
     MarkGone {
-        /// Which.
+        /// The agent to remove.
         agent_id: AgentId,
     },
-    /// Forget agents that nobody has seen for long and that nothing hangs on. One that is there
-    /// again, or that something hangs on, is left alone.
+    /// Garbage-collect long-absent agents. Any that has returned or has state to lose is skipped.
     Forget {
-        /// Which, and since when each is absent, in wall time.
+        /// Each agent with the start of its absence, in wall time.
         agents: Vec<(AgentId, Timestamp)>,
     },
-    /// Offer nothing of an agent any longer.
+    /// Stop offering an agent's resources.
     Deactivate {
-        /// Which.
+        /// The agent to deactivate.
         agent_id: AgentId,
     },
-    /// Offer an agent again that was deactivated or drained.
+    /// Resume offering a deactivated or drained agent.
     Reactivate {
-        /// Which.
+        /// The agent to reactivate.
         agent_id: AgentId,
     },
     /// Bind an agent to the principal of its session, unless it is bound already.
@@ -343,54 +346,55 @@ pub enum CommandKind {
         /// The new principal; none removes the binding.
         principal: Option<Principal>,
     },
-    /// Deactivate an agent and end its tasks.
+    /// Deactivate an agent and kill its tasks.
     Drain {
-        /// Which.
+        /// The agent to drain.
         agent_id: AgentId,
-        /// How long a task may take to end by itself, at most; its own policy when none.
+        /// Upper bound on each task's kill grace period. `None` leaves it to the task's kill
+        /// policy.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         max_grace: Option<Duration>,
-        /// Whether it is marked gone once nothing is left.
+        /// Whether to mark the agent gone when the drain completes.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         mark_gone: bool,
     },
-    /// Nothing is left on a draining agent.
+    /// Complete the drain of an agent that has no tasks left.
     CompleteDrain {
-        /// Which.
+        /// The draining agent.
         agent_id: AgentId,
     },
-    /// Have whoever leads change the members, after the changes before this one.
+    /// Queue a Raft membership change for the leader to execute.
     ChangeMembers(MemberChange),
-    /// A change of the members is complete, or refused.
+    /// Record the result of a membership change.
     EndMemberChange {
-        /// Which.
+        /// The change that ended.
         change_id: ChangeId,
-        /// How it ended.
+        /// Success, or the error.
         outcome: Outcome,
     },
-    /// Keep in the log what edges refused or only tried.
+    /// Add denied requests and dry runs to the audit log.
     RecordRequests {
-        /// Of each kind one.
+        /// The requests, with identical ones merged.
         requests: Vec<EdgeRequest>,
-        /// How many more there were than are kept.
+        /// Number of further requests that were dropped.
         #[serde(default)]
         omitted: u64,
     },
-    /// Keep an alarm that was noticed outside of `apply`.
+    /// Record an alarm that was detected outside `apply`.
     RaiseAlarm {
-        /// Whom it is about, if it is one agent.
+        /// The affected agent, if there is exactly one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         agent_id: Option<AgentId>,
-        /// What was seen.
+        /// Description of the problem.
         text: String,
     },
 }
 
 impl CommandKind {
-    /// The feature level with which this kind of command came: a kind that is new in a level names
-    /// it here, so that it is not proposed before every master knows it.
+    /// Returns the feature level that introduced this command. Every new kind of command must be
+    /// listed here, so that it is not proposed before all masters support it.
     #[must_use]
-    #[expect(clippy::wildcard_enum_match_arm, reason = "all others were there from the start")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "all others exist at the first level")]
     pub fn needs(&self) -> u32 {
         match self {
             Self::SetRule(rule) => rule.needs(),
@@ -412,23 +416,24 @@ impl CommandKind {
     }
 }
 
-/// What a framework says when it subscribes.
+/// The data that a framework sends when it subscribes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscription {
-    /// Who it is.
+    /// The framework's name, principal, roles and capabilities.
     pub info: FrameworkInfo,
-    /// Roles that it wants no offers for.
+    /// Roles for which the framework wants no offers.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub suppressed: BTreeSet<Role>,
-    /// `mesos.v1.scheduler.OfferConstraints` as it was given; empty for none.
+    /// The encoded `mesos.v1.scheduler.OfferConstraints`, or empty.
     #[serde(default, skip_serializing_if = "Opaque::is_empty")]
     pub constraints: Opaque,
 }
 
-/// A framework's absence: a timer that names another one is void.
+/// One period in which a framework is disconnected. A timeout that was proposed for a different
+/// period is ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absence {
-    /// Of its subscriptions, which one ended.
+    /// The epoch of the subscription that ended.
     pub epoch: u64,
     /// Cluster time at which the framework is removed.
     pub deadline: Timestamp,

@@ -1,5 +1,5 @@
-//! What frameworks are told beside offers: statuses of tasks and operations, and losses
-//! (spec §4.3). Next: `frameworks.rs`.
+//! Messages to frameworks other than offers: status updates, failures and errors. See
+//! docs/reference/scheduler-api.md.
 
 use std::fmt;
 
@@ -10,23 +10,23 @@ use resources::types::id::{AgentId, OperationId, UpdateId};
 
 use crate::state::operations::OperationState;
 
-/// What a framework is told beside offers.
+/// A message to a framework, other than an offer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// Of a task.
+    /// A task status update.
     Task(TaskStatus),
-    /// Of an operation that it gave a name.
+    /// A status update for an operation with a framework-assigned id.
     Operation(OperationStatus),
     /// An executor ended.
     ExecutorExited {
-        /// On which agent.
+        /// The executor's agent.
         agent_id: AgentId,
-        /// Which, and how.
+        /// The executor's name and exit status.
         exit: ExecutorExit,
     },
-    /// An agent is gone.
+    /// An agent was lost.
     AgentLost(AgentId),
-    /// Its stream ends with these words.
+    /// An error that ends the framework's stream.
     Error(String),
 }
 
@@ -44,20 +44,20 @@ impl fmt::Display for Notice {
     }
 }
 
-/// What is said of a framework's operation.
+/// A status update for a framework's operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationStatus {
-    /// The framework's own name for it.
+    /// The framework-assigned operation id.
     pub own_id: OperationId,
-    /// Where it stands.
+    /// The operation's state.
     pub state: FeedbackState,
-    /// In words.
+    /// The reason for a failure or error.
     pub message: Option<String>,
-    /// What it made, once it is finished; in unallocated form.
+    /// The resources that a finished operation produced, without allocation info.
     pub converted: Vec<Resource>,
-    /// Its agent, where known.
+    /// The operation's agent, if known.
     pub agent_id: Option<AgentId>,
-    /// Name of this word; with one it is said again until it is acknowledged.
+    /// The update's UUID. An update that has one is resent until it is acknowledged.
     pub uuid: Option<UpdateId>,
 }
 
@@ -71,20 +71,20 @@ impl fmt::Display for OperationStatus {
     }
 }
 
-/// Where a framework's operation stands, or why nothing is known of it (spec §2.4, §4.6).
+/// The operation state that is reported to a framework.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FeedbackState {
-    /// As the record says.
+    /// The state in the operation's record.
     Recorded(OperationState),
-    /// It was refused.
+    /// The operation was rejected.
     Error,
-    /// It never reached its agent.
+    /// The operation never reached its agent.
     Dropped,
-    /// Its agent is away.
+    /// The operation's agent is unreachable.
     Unreachable,
-    /// Its agent was given up by an operator.
+    /// An operator marked the operation's agent gone.
     GoneByOperator,
-    /// Nothing is known of it.
+    /// The master has no record of the operation.
     Unknown,
 }
 

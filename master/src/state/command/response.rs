@@ -1,4 +1,5 @@
-//! What a command came to: the replicated answer. Fields are only ever added. Next: `display.rs`.
+//! The replicated result of a command. Responses are digested and stored, so fields may only be
+//! added.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,67 +15,68 @@ use crate::state::operations::transactions::TransactionId;
 use crate::state::reservations::ownership::Reclaimed;
 use crate::state::reservations::ownership::purges::PurgeId;
 
-/// What a command came to. Replicated: every master computes the same.
+/// The result of a command. Every master computes the same one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// Done, with nothing to tell.
+    /// The command succeeded and has no result data.
     Done,
-    /// The agent is known under this id.
+    /// The agent is registered.
     Registered {
-        /// Its id.
+        /// The agent's id.
         agent_id: AgentId,
-        /// How its disk compares with the log.
+        /// Whether the agent's disk matches the log.
         standing: Standing,
     },
-    /// The operation is on record and will be carried out.
+    /// The operation is committed and will be sent to its agent.
     Accepted {
-        /// Its name.
+        /// The operation's id.
         operation_id: OperationId,
-        /// Its agent.
+        /// The target agent.
         agent_id: AgentId,
-        /// The agent's version after it.
+        /// The agent's resource version after the operation.
         resource_version: u64,
     },
-    /// All operations of the transaction are on record and will be carried out.
+    /// All operations of the transaction are committed and will be sent to their agents.
     Transacted {
-        /// Its name.
+        /// The transaction's id.
         transaction_id: TransactionId,
-        /// Its operations, in order.
+        /// The ids of its operations, in order.
         operation_ids: Vec<OperationId>,
-        /// The versions of its agents after it.
+        /// Each agent's resource version after the transaction.
         versions: BTreeMap<AgentId, u64>,
     },
-    /// The framework is known under this id.
+    /// The framework is subscribed.
     Subscribed {
-        /// Its id.
+        /// The framework's id.
         framework_id: FrameworkId,
-        /// Number of this subscription.
+        /// Sequence number of this subscription.
         epoch: u64,
     },
-    /// The ACCEPT is judged; its effects say what became of each operation.
+    /// The ACCEPT was applied. The effects carry the outcome of each operation.
     Judged {
-        /// What is left of the offers as it was offered.
+        /// Offered resources that no operation used.
         unused: Vec<Resource>,
-        /// What is left of what the operations made.
+        /// Resources that operations produced and no later one used.
         made: Vec<Resource>,
     },
-    /// The rule holds from now on.
+    /// The rule was set. Also replaces `Amended` in the response to a retry.
     Ruled,
-    /// A rule holds or a command is done, with what it has changed, for the trail.
+    /// The command succeeded, with these changes for the audit log.
     Amended(Amendment),
-    /// The purge has begun.
+    /// The purge started.
     Purging {
-        /// Its number.
+        /// The purge's id.
         purge_id: PurgeId,
     },
-    /// The change of the members is on record.
+    /// The membership change was recorded.
     Changing {
-        /// Its number.
+        /// The id of the change.
         change_id: ChangeId,
     },
-    /// Leases and purges have given these orders. No command names them, and the trail has to.
+    /// The orders that leases and purges issued. The command does not name them, so the audit log
+    /// reads them from here.
     Reclaimed(Vec<Reclaimed>),
-    /// The state says no and is as it was.
+    /// The command was rejected.
     Rejected(Rejection),
 }
 
@@ -111,14 +113,14 @@ impl fmt::Display for Response {
     }
 }
 
-/// How an agent's disk compares with the log.
+/// Whether an agent's disk matches the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Standing {
-    /// As the log says.
+    /// The disk matches the log.
     InStep,
-    /// Behind what it confirmed: its disk was restored.
+    /// The disk is behind the confirmed orders, as after a restore from a backup.
     Regressed,
-    /// At the right order with other contents.
+    /// The disk has different resources than the log.
     Diverged,
 }
 

@@ -1,5 +1,10 @@
-//! Frameworks: who is subscribed, since when another is away and until when, and what is theirs.
-//! How one is removed is in `frameworks/removal.rs`. Next: that, then `tasks.rs`.
+//! Framework records and subscriptions. A framework is either subscribed, or disconnected with a
+//! failover deadline at which the leader removes it. Each subscription increases its epoch, so that
+//! a late disconnect or timeout from an earlier stream is ignored.
+//!
+//! - `apply_accept/`: applies an ACCEPT
+//! - `tasks/`: task records and their lifecycle
+//! - `removal.rs`: teardown and failover timeout
 
 pub(super) mod apply_accept;
 mod removal;
@@ -27,47 +32,48 @@ use super::command::rejection::{FrameworkRefusal, RegistrationRefusal, Rejection
 use super::command::{Absence, Change, Effect, Response, Subscription, limits};
 use super::{Moment, State};
 
-/// A framework on record.
+/// A framework known to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Framework {
-    /// Its name.
+    /// The framework's id.
     pub id: FrameworkId,
-    /// What it says of itself.
+    /// The info from the last SUBSCRIBE or UPDATE_FRAMEWORK.
     pub info: Arc<FrameworkInfo>,
-    /// Roles that it wants no offers for.
+    /// Roles for which the framework wants no offers.
     pub suppressed: BTreeSet<Role>,
-    /// `mesos.v1.scheduler.OfferConstraints` as they were given; empty for none.
+    /// The encoded `mesos.v1.scheduler.OfferConstraints`, or empty.
     pub constraints: Opaque,
-    /// How often it has subscribed.
+    /// Number of subscriptions so far.
     pub epoch: u64,
-    /// Whether it is there.
+    /// Whether the framework is subscribed or disconnected.
     pub connection: Connection,
-    /// Wall time of its first subscription, for display.
+    /// Wall time of the first subscription, for display.
     pub subscribed_at: Timestamp,
-    /// Wall time of its last one but for the first, for display.
+    /// Wall time of the last resubscription, for display.
     pub resubscribed_at: Option<Timestamp>,
-    /// Wall time of the end of its last stream, for display.
+    /// Wall time of the last disconnect, for display.
     pub disconnected_at: Option<Timestamp>,
-    /// Wall time of its removal, for display.
+    /// Wall time of the removal, for display.
     pub removed_at: Option<Timestamp>,
-    /// Tasks that live, or whose end is not acknowledged.
+    /// Tasks that are live or whose terminal status is unacknowledged.
     pub tasks: Trie<TaskId, Arc<Task>>,
-    /// How many of them are TASK_UNREACHABLE.
+    /// Number of entries in `tasks` that are TASK_UNREACHABLE.
     pub unreachable_tasks: usize,
-    /// The last ones that ended and are acknowledged, oldest first.
+    /// The most recently completed tasks, oldest first.
     pub completed_tasks: PersistentMap<u64, Arc<Task>>,
-    /// Operations by its own names for them, until it has acknowledged their end.
+    /// Maps framework-assigned operation ids to cluster ids, until the final status is
+    /// acknowledged.
     pub operations: PersistentMap<OperationId, OperationId>,
-    /// Agents where it has tasks or executors on record, and how many.
+    /// Number of the framework's tasks and executors on each agent.
     pub agents: Trie<AgentId, u64>,
 }
 
-/// Whether a framework is there.
+/// A framework's connection state as recorded in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Connection {
-    /// Its last stream has not ended, as far as the log knows.
+    /// No disconnect has been logged since the last subscription.
     Subscribed,
-    /// It is away, and removed when this ends.
+    /// The framework is disconnected and is removed at the deadline.
     Absent(Absence),
 }
 
@@ -92,7 +98,7 @@ impl Framework {
         }
     }
 
-    /// Whether it is there, as far as the log knows.
+    /// Returns whether the log shows the framework as subscribed.
     #[must_use]
     pub const fn is_subscribed(&self) -> bool {
         match self.connection {
@@ -101,14 +107,13 @@ impl Framework {
         }
     }
 
-    /// How it is told of a task that is lost in this way: only partition-aware frameworks know
-    /// the ways apart (spec §4.5).
+    /// Returns `state` for a partition-aware framework, and TASK_LOST for any other.
     #[must_use]
     pub fn lost_as(&self, state: TaskState) -> TaskState {
         if self.info.has(FrameworkCapability::PartitionAware) { state } else { TaskState::Lost }
     }
 
-    /// The framework itself, without what is its own: that may be much, and lives on its own.
+    /// Returns a copy without tasks and operations, for holders that must not keep those alive.
     #[must_use]
     pub fn outline(&self) -> Self {
         Self {
@@ -120,7 +125,7 @@ impl Framework {
         }
     }
 
-    /// Keeps a task that is over, and forgets the oldest beyond the limit.
+    /// Adds a completed task and evicts the oldest beyond the limit.
     pub(super) fn complete(&mut self, task: Arc<Task>) {
         let number = self.completed_tasks.last().map_or(0, |(number, _)| number + 1);
         self.completed_tasks.insert_mut(number, task);
@@ -137,7 +142,7 @@ impl Framework {
         self.constraints = subscription.constraints.clone();
     }
 
-    /// Tells the agents where it has something what it says of itself now.
+    /// Sends the current info to every agent where the framework has tasks or executors.
     fn inform_agents(&self) -> impl Iterator<Item = Effect> + '_ {
         self.agents.keys().map(|agent_id| {
             let (framework_id, info) = (self.id.clone(), self.info.named(&self.id));
@@ -186,14 +191,15 @@ impl State {
             return Err(refused(id, FrameworkRefusal::Removed));
         }
         let Some(known) = self.frameworks.get_mut(id) else {
-            // Mesos' masters forget frameworks: theirs come with ids that others gave them.
+            // Mesos masters do not persist frameworks, so clients expect an unknown id to be
+            // accepted.
             return Ok(self.admit_framework(now, id.clone(), subscription));
         };
         if known.info.principal != subscription.info.principal {
             return Err(refused(id, FrameworkRefusal::PrincipalChanged));
         }
         let framework = Arc::make_mut(known);
-        // These two never change, whatever it says (spec §4.2).
+        // As in Mesos, a resubscription cannot change these two; new values are ignored.
         let info = FrameworkInfo {
             user: framework.info.user.clone(),
             checkpoint: framework.info.checkpoint,
@@ -225,8 +231,8 @@ impl State {
         (Response::Subscribed { framework_id: id, epoch }, vec![change])
     }
 
-    /// `<cluster id>-NNNN`, from a replicated counter. A framework may have brought an id of
-    /// this form with it: such a number is passed over.
+    /// Returns a new id, `<cluster id>-NNNN`, from a replicated counter. Skips numbers that a
+    /// framework has already supplied as its own id.
     fn fresh_framework_id(&mut self) -> Result<FrameworkId, Rejection> {
         let cluster_id = self.cluster_id.clone();
         let cluster_id =
@@ -242,7 +248,7 @@ impl State {
         }
     }
 
-    /// What SUBSCRIBE keeps silently is refused here.
+    /// Applies UPDATE_FRAMEWORK. Unlike SUBSCRIBE, it rejects a changed user or checkpoint flag.
     pub(super) fn update_framework(
         &mut self,
         id: &FrameworkId,
@@ -282,7 +288,8 @@ impl State {
         Ok((Response::Done, vec![change]))
     }
 
-    /// Streams that ended. Whoever has no time to come back is removed at once.
+    /// Starts the failover timeout of disconnected frameworks. A zero timeout removes one
+    /// immediately.
     pub(super) fn disconnect(
         &mut self,
         now: Moment,

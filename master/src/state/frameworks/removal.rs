@@ -1,5 +1,5 @@
-//! The removal of a framework: its tasks and executors are stopped, its reservations and volumes
-//! stay, and its id never comes back.
+//! Framework removal. The framework's tasks and executors are stopped, its reservations and volumes
+//! are kept, and its id can never be used again.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::{Connection, Framework};
 use crate::state::command::{level, limits};
 
 impl State {
-    /// Removes a framework, if its absence is still the one that is meant.
+    /// Removes a framework. If `expected` is set, does so only while that absence is still current.
     pub(crate) fn remove_framework(
         &mut self,
         now: Moment,
@@ -67,7 +67,7 @@ impl State {
         effects
     }
 
-    /// Whether the counter of framework ids has passed this id. Each such id was given to a
+    /// Returns whether the framework id counter has passed this id. Every such id belonged to a
     /// framework, so one that is not live was removed and needs no tombstone.
     pub(crate) fn was_issued(&self, id: &FrameworkId) -> bool {
         let number = || {
@@ -80,7 +80,7 @@ impl State {
 }
 
 impl Framework {
-    /// Its tasks are over: those which had not ended are killed.
+    /// Completes all tasks, marking the live ones TASK_KILLED.
     fn end_tasks(&mut self, now: Moment) -> Vec<Effect> {
         let mut effects = Vec::new();
         for task in std::mem::take(&mut self.tasks).values() {

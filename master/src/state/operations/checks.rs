@@ -1,6 +1,6 @@
-//! The checks of an operation against the agent it is for, and what a refusal says of the
-//! agent. Form is `resources::validate`'s matter, arithmetic `resources::conversion`'s. `apply`,
-//! the early check and the dry run all end here. Next: `transactions.rs`.
+//! Checks an operation against its agent and builds detailed rejections. `apply`, the leader's
+//! early check and dry runs all use this code. Stateless validation and resource arithmetic are in
+//! the `resources` crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use crate::state::frameworks::tasks::TaskName;
 use crate::state::reservations::safeguards::Guard;
 
 impl Agent {
-    /// Every check that an operation must pass here.
+    /// Runs all checks of an operation against this agent.
     ///
     /// # Errors
-    /// The first rule that says no.
+    /// Returns the first failure.
     pub fn check(
         &self,
         principal: Option<&Principal>,
@@ -35,8 +35,8 @@ impl Agent {
         applies.map_err(|short| self.inapplicable(&operation, short, LogIndex(0)))
     }
 
-    /// Every check but whether the resources are there. Volumes are named by role and id, and
-    /// acted upon as they are stored.
+    /// Runs all checks except resource availability, and returns the operation with its volumes in
+    /// stored form.
     pub(super) fn prepare(
         &self,
         principal: Option<&Principal>,
@@ -58,7 +58,7 @@ impl Agent {
         }
     }
 
-    /// The operation on the volumes as they are on record, if they may be acted upon.
+    /// Resolves an operation's volumes to their stored form and checks that they may be changed.
     pub(crate) fn as_stored(&self, operation: &Operation) -> Result<Operation, Rejection> {
         Ok(match operation {
             Operation::Reserve { .. } | Operation::Unreserve { .. } => operation.clone(),
@@ -87,14 +87,16 @@ impl Agent {
         })
     }
 
-    /// A volume with a known user is not free, which refuses its resize later.
+    /// Checks that a volume may be resized. One with a known user is not free and is rejected
+    /// later.
     fn may_resize(&self, volume: &Resource) -> Result<(), Rejection> {
         let volumes = std::slice::from_ref(volume);
         self.have_no(Guard::Trashed, volumes)?;
         if self.has_unknown_processes() { self.are_unused(volumes) } else { Ok(()) }
     }
 
-    /// An agent that nobody waits for is unknown to whoever asks something of it.
+    /// Checks that the agent is in sync. An unreachable or unregistered agent is reported as
+    /// unknown.
     pub(crate) fn accepts_operations(&self) -> Result<(), Rejection> {
         if !self.is_counted() {
             return Err(Rejection::UnknownAgent { agent_id: self.id.clone() });
@@ -110,8 +112,8 @@ impl Agent {
         }
     }
 
-    /// Mesos compares sets after merging, so an equal shared volume slips through there; ours
-    /// compares role and id of each entry (decision A7).
+    /// Rejects a duplicate volume by role and id. Mesos compares merged sets instead, and so
+    /// accepts a duplicate of a shared volume.
     fn has_no_volume_like(&self, volume: &Resource) -> Result<(), Rejection> {
         let (Some(role), Some(volume_id)) = (volume.reservation_role(), volume.volume_id()) else {
             return Ok(());
@@ -144,7 +146,7 @@ impl Agent {
         Err(Rejection::VolumesNotFound { agent_id, volumes: unknown, available })
     }
 
-    /// No task may lose its data (spec §2.2, DESTROY 6).
+    /// Rejects volumes that a process uses or may use, so that no task loses its data.
     pub(crate) fn are_unused(&self, volumes: &[Resource]) -> Result<(), Rejection> {
         let is_unknown = self.has_unknown_processes();
         let used = volumes.iter().filter(|volume| is_unknown || self.used.contains_one(volume));
@@ -160,15 +162,15 @@ impl Agent {
         self.stored_volume(volume).unwrap_or(volume).clone()
     }
 
-    /// The volume on record that is meant: equal but for its mount and creator (spec §1.6).
+    /// Returns the stored volume that equals `volume`, ignoring its mount and creator.
     #[must_use]
     pub fn stored_volume(&self, volume: &Resource) -> Option<&Resource> {
         let stored = self.total.find_volume(volume.reservation_role()?, volume.volume_id()?)?;
         [stored].into_iter().find(|_| self.total.contains_one(volume))
     }
 
-    /// For each wanted resource, what is free of: the volume of the same name, the whole of an
-    /// indivisible disk, or the entry of the same kind.
+    /// Returns the free counterpart of each wanted resource: the volume with the same role and id,
+    /// the whole of an indivisible disk, or the entry of the same kind.
     fn instead_of(&self, wanted: &[Resource]) -> Vec<Resource> {
         let key = |it: &Resource| (it.disk.clone(), it.name.clone(), it.reservations.clone());
         let name = |it: &Resource| it.reservation_role().cloned().zip(it.volume_id().cloned());
@@ -187,7 +189,7 @@ impl Agent {
             .collect()
     }
 
-    /// Why an operation does not apply to what is free.
+    /// Builds the rejection for an operation that does not apply to the free resources.
     pub(crate) fn inapplicable(
         &self,
         operation: &Operation,
@@ -220,7 +222,7 @@ impl Agent {
         }
     }
 
-    /// Everything that the operation consumes and that is not there, not the first alone.
+    /// Returns all inputs of the operation that are not free, not only the first.
     fn missing(&self, operation: &Operation, first: Resource) -> Vec<Resource> {
         let consumed = operation.consumed();
         let free = self.free(&consumed);
@@ -231,11 +233,12 @@ impl Agent {
         };
         let missing = consumed.entries().filter(is_missing);
         let missing: Vec<Resource> = missing.map(|(resource, _)| resource.clone()).collect();
-        // What one step of the operation took from another is missing only in between.
+        // The list is empty if one conversion of the operation used up the input of another.
         if missing.is_empty() { vec![first] } else { missing }
     }
 
-    /// Unconfirmed operations that took something of what is wanted, and still have it.
+    /// Returns the unconfirmed operations that consumed some of `wanted` and whose results still
+    /// exist.
     fn blocked_by(&self, wanted: &[Resource]) -> Vec<OperationId> {
         let wanted: Resources = wanted.iter().collect();
         let overlaps = |took: &Resource| {
@@ -246,14 +249,14 @@ impl Agent {
             operation.consumed().iter().any(overlaps)
                 && operation.converted().iter().any(|made| self.total.counterpart(made).is_some())
         };
-        // Those who use something are named as tasks.
+        // Launches are skipped, because their tasks are listed separately.
         let open = self.pending.values().filter(|r| !r.is_settled() && !r.is_launch());
         let blocking = open.filter(|record| holds(&record.operation));
         let ids = blocking.map(|record| record.operation_id.clone());
         ids.take(limits::BLOCKING_OBJECTS_MAX).collect()
     }
 
-    /// Volumes that lie on the wanted disk.
+    /// Returns the volumes that occupy the wanted disk.
     fn volumes_on(&self, wanted: &[Resource]) -> Vec<Resource> {
         let place = |it: &Resource| {
             (it.reservations.clone(), it.disk_source().cloned(), it.provider_id.clone())
@@ -271,7 +274,7 @@ impl Agent {
     }
 }
 
-/// The rules of form, which no state can change (spec §2.2).
+/// Runs the validation that does not depend on the state. See docs/reference/operations.md.
 pub(crate) fn check_form(
     principal: Option<&Principal>,
     agent_id: &AgentId,
@@ -283,7 +286,7 @@ pub(crate) fn check_form(
         reason,
     };
     validate::operation(operation, principal).map_err(|why| invalid(why.to_string()))?;
-    // Mesos takes an amount of nothing for a success. Whoever asks for it computed it wrongly.
+    // Mesos accepts a zero amount. It is rejected here, because it indicates a bug in the caller.
     let resources = match operation {
         Operation::Reserve { resources, .. } | Operation::Unreserve { resources } => resources,
         Operation::Create { .. }
@@ -302,8 +305,8 @@ pub(crate) fn check_form(
 }
 
 impl State {
-    /// Names the tasks that use what a refused operation wants. Costs a look at each task of
-    /// the agent, where any of it is in use at all.
+    /// Adds the blocking tasks to a rejection. Scans the agent's tasks only if a wanted resource
+    /// may be in use.
     pub(crate) fn naming_tasks(&self, mut rejection: Rejection) -> Rejection {
         let Some(InUse { agent_id, wanted, tasks }) = rejection.in_use() else { return rejection };
         let Some(agent) = self.agent(agent_id) else { return rejection };
@@ -331,13 +334,13 @@ impl State {
         rejection
     }
 
-    /// An agent by its id, to ask something of it.
+    /// Looks up an agent, or returns `Rejection::UnknownAgent`.
     pub(crate) fn known_agent(&self, agent_id: &AgentId) -> Result<&Arc<Agent>, Rejection> {
         let unknown = || Rejection::UnknownAgent { agent_id: agent_id.clone() };
         self.agents.get(agent_id).ok_or_else(unknown)
     }
 
-    /// Whether no agent has moved from the version that the caller saw.
+    /// Checks that every listed agent has the resource version that the caller expects.
     pub(crate) fn check_versions(
         &self,
         if_versions: &BTreeMap<AgentId, u64>,

@@ -1,5 +1,4 @@
-//! What a request would change, or every check that it fails. Asks the same code as `apply`,
-//! on copies, and writes nothing. Next: `explain.rs`.
+//! Dry runs and early checks. They run the same code as `apply` on copies and change nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,64 +18,64 @@ use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, Response, SourceAddr};
 use crate::state::{Moment, State};
 
-/// A request as the state is asked about it beforehand.
+/// A request to check before it is proposed.
 #[derive(Debug, Clone)]
 pub struct Asked<'a> {
-    /// Who asks.
+    /// The caller.
     pub principal: Option<&'a Principal>,
-    /// Versions that agents must not have moved from.
+    /// Precondition: the resource version that each listed agent must have.
     pub if_versions: BTreeMap<AgentId, u64>,
-    /// What is asked, in order.
+    /// The operations with their agents, in order.
     pub operations: Vec<(&'a AgentId, &'a Operation)>,
-    /// Whether the operations stand or fall together.
+    /// Whether the operations form a transaction.
     pub together: Together,
 }
 
-/// Whether a request is a transaction.
+/// Distinguishes a single operation from a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Together {
     /// A single operation.
     No,
-    /// A transaction, of however few operations.
+    /// A transaction, even if it has only one operation.
     Yes,
 }
 
-/// What a request comes to, without doing it.
+/// The result of a dry run.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DryRun {
-    /// What would change, by agent; empty when a check fails, because then nothing would.
+    /// The changes by agent. Empty if any check fails.
     pub changes: Vec<AgentChange>,
-    /// Checks that fail, in the order of the request.
+    /// The failed checks, in request order.
     pub failing: Vec<FailedCheck>,
 }
 
-/// What would change on an agent.
+/// The change that a request would make to one agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentChange {
-    /// The agent.
+    /// The affected agent.
     pub agent_id: AgentId,
-    /// Its version now: what `If-Match` wants.
+    /// The agent's current resource version, for use in `If-Match`.
     pub resource_version: u64,
-    /// What it would no longer have.
+    /// The resources that would be removed.
     pub removed: Vec<Resource>,
-    /// What it would have instead.
+    /// The resources that would be added.
     pub added: Vec<Resource>,
 }
 
-/// A check that fails.
+/// A check that failed in a dry run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailedCheck {
-    /// Which operation, from 0; none when the request as a whole is refused.
+    /// Position of the operation, from 0. `None` if the check concerns the whole request.
     pub position: Option<usize>,
-    /// Why.
+    /// The reason for the failure.
     pub rejection: Rejection,
 }
 
 impl Asked<'_> {
-    /// The rules of form alone, which no state can change.
+    /// Runs the validation that does not depend on the state.
     ///
     /// # Errors
-    /// The first one that is broken.
+    /// Returns the first violation.
     pub fn check_form(&self) -> Result<(), Rejection> {
         if self.together == Together::Yes {
             check_size(self.operations.len())?;
@@ -94,7 +93,7 @@ impl Asked<'_> {
 }
 
 impl State {
-    /// What a rule would change; nothing when it would be refused.
+    /// Returns the changes that a rule would make. The diff is empty if it would be rejected.
     #[must_use]
     pub fn dry_run_amendment(&self, rule: &Rule) -> Amendment {
         let outcome = self.clone().set_rule(self.trial(None).now, rule);
@@ -102,10 +101,10 @@ impl State {
         amendment
     }
 
-    /// The early check of a request; `apply` repeats it.
+    /// Checks a request before it is proposed. `apply` repeats the check.
     ///
     /// # Errors
-    /// What `apply` would answer now.
+    /// Returns the rejection that `apply` would return now.
     pub fn check(&self, asked: &Asked<'_>) -> Result<(), Rejection> {
         self.check_versions(&asked.if_versions)?;
         if let (Together::No, [(agent_id, operation)]) =
@@ -126,8 +125,8 @@ impl State {
         Ok(())
     }
 
-    /// Everything that is wrong with a request, or what it would change. An operation that
-    /// fails is left out when those after it are tried.
+    /// Returns all failed checks of a request, or else its changes. Later operations are tried as
+    /// if a failed one were absent.
     #[must_use]
     pub fn dry_run(&self, asked: &Asked<'_>) -> DryRun {
         let mut failing = Vec::new();
@@ -155,8 +154,8 @@ impl State {
         DryRun { changes, failing }
     }
 
-    /// What each agent of the draft would have instead of what it has. Looks only at what the
-    /// operations touch.
+    /// Diffs each agent of the draft against the state, on only the entries that the operations
+    /// touch.
     fn changes(&self, asked: &Asked<'_>, draft: &Draft<'_>) -> Vec<AgentChange> {
         let changes = draft.agents().filter_map(|after| {
             let before = self.agent(&after.id)?;
@@ -176,10 +175,10 @@ impl State {
         changes.collect()
     }
 
-    /// What a command about one agent would change; nothing, where its resources stay.
+    /// Dry-runs a command on one agent. Returns its resource change, if any, and its audit diff.
     ///
     /// # Errors
-    /// What `apply` would answer now.
+    /// Returns the rejection that `apply` would return now.
     pub fn dry_run_command(
         &self,
         if_versions: &BTreeMap<AgentId, u64>,
@@ -212,7 +211,7 @@ impl State {
     }
 
     fn trial<'a>(&self, principal: Option<&'a Principal>) -> Stamp<'a> {
-        // Nothing of a trial stays, so that it needs no place in the log.
+        // A dry run is never stored, so it needs no real log index.
         let now = Moment { index: LogIndex(0), clock: self.clock, wall: self.clock };
         Stamp { now, level: self.level, principal, transaction_id: None, framework: None }
     }

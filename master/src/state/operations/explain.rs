@@ -1,6 +1,5 @@
-//! Why what is wanted cannot be had on an agent: the refusal that the real call would get there
-//! now, and who has reserved what is missing. Asks the early check of `dry_run.rs`, and writes
-//! nothing. Next: `reservations.rs`.
+//! Explains why operations would be rejected on an agent, and which reservations hold the missing
+//! resources. It uses the early check in `dry_run.rs` and changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,18 +12,18 @@ use crate::state::State;
 use crate::state::command::limits;
 use crate::state::command::rejection::Rejection;
 
-/// Why an agent does not take what is wanted.
+/// The reason that an agent cannot run the requested operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explained {
     /// The first check that fails.
     pub rejection: Rejection,
-    /// What the agent has of the kinds that are missing, reserved for whomever.
+    /// The agent's reserved resources of the missing kinds, for any role.
     pub reserved: Vec<Resource>,
 }
 
 impl State {
-    /// What the real call would be refused for on this agent now; none when it would be accepted.
-    /// Several operations are a transaction.
+    /// Returns why the operations would be rejected on this agent, or `None` if they would be
+    /// accepted. Several operations are checked as a transaction.
     #[must_use]
     pub fn explain(
         &self,

@@ -1,7 +1,6 @@
-//! What becomes of an operation once it has ended: its record, what its framework hears of it,
-//! and how long it is kept. One that bears a framework's own name is kept until that has
-//! acknowledged its end, whatever the limit of ended operations; for that, the number of such
-//! names is limited at ACCEPT. Next: `codec.rs`.
+//! Settles operations: updates their records, notifies their frameworks and evicts old records. An
+//! operation with a framework-assigned id is not evicted until its final status is acknowledged, so
+//! ACCEPT limits the number of such operations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,8 +18,8 @@ use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::{Process, TaskName};
 
 impl OperationRecord {
-    /// Whether its end is said until its framework has acknowledged it. That its agent is gone is
-    /// said once (spec §2.4).
+    /// Returns whether the status is resent until acknowledged. OPERATION_GONE_BY_OPERATOR is sent
+    /// once.
     const fn is_to_be_acknowledged(&self) -> bool {
         match self.state {
             OperationState::Finished | OperationState::Failed => true,
@@ -28,8 +27,8 @@ impl OperationRecord {
         }
     }
 
-    /// What its framework is told of it, if it gave it a name. Once it has ended the word has a
-    /// name of its own, and is said until it is acknowledged.
+    /// Builds the status update, if the framework assigned an id. A finished or failed status has a
+    /// UUID and is resent until it is acknowledged.
     #[must_use]
     pub fn status(&self) -> Option<OperationStatus> {
         let converted = match self.state {
@@ -50,7 +49,7 @@ impl OperationRecord {
 }
 
 impl State {
-    /// Takes ended operations on record and forgets the oldest beyond the limit.
+    /// Stores settled operations, returns their effects, and evicts the oldest beyond the limit.
     pub(crate) fn keep_settled(&mut self, settled: Vec<Arc<OperationRecord>>) -> Vec<Effect> {
         let mut effects = Vec::with_capacity(settled.len());
         let mut changed: BTreeSet<AgentId> = BTreeSet::new();
@@ -81,7 +80,7 @@ impl State {
         crate::state::frameworks::tasks::once_per_agent(effects)
     }
 
-    /// Takes an operation on record as it is now.
+    /// Inserts or replaces an operation's record.
     fn put_on_record(&mut self, record: &Arc<OperationRecord>) {
         match self.operations.get_mut(&record.operation_id) {
             Some(known) if Arc::ptr_eq(known, record) => {}
@@ -90,14 +89,14 @@ impl State {
         }
     }
 
-    /// The framework may use its name for another operation.
+    /// Frees a framework-assigned operation id for reuse.
     fn forget_name(&mut self, framework_id: &FrameworkId, own_id: &OperationId) {
         if let Some(framework) = self.frameworks.get_mut(framework_id) {
             Arc::make_mut(framework).operations.remove_mut(own_id);
         }
     }
 
-    /// Who waits to hear of its end.
+    /// Returns the framework that awaits this operation's status, and the status.
     pub(crate) fn listener(
         &self,
         record: &OperationRecord,
@@ -108,7 +107,7 @@ impl State {
         Some((framework_id.clone(), record.status().filter(|_| is_meant)?))
     }
 
-    /// An ended operation for which nobody waits: the oldest of them make room.
+    /// Makes a settled operation evictable, and evicts the oldest beyond the limit.
     fn settle(&mut self, id: OperationId) {
         self.settled.insert(self.settled_next, id);
         self.settled_next += 1;
@@ -123,7 +122,7 @@ impl State {
         }
     }
 
-    /// The framework has the final status of its operation.
+    /// Records the acknowledgement of an operation's final status.
     pub(crate) fn acknowledge_operation(
         &mut self,
         framework_id: &FrameworkId,
@@ -141,7 +140,7 @@ impl State {
         (Response::Done, Vec::new())
     }
 
-    /// An operation of a framework that is gone: nobody will acknowledge its end.
+    /// Stops waiting for the acknowledgement of a removed framework's operation.
     pub(crate) fn orphan_operation(&mut self, framework: &Framework, own_id: &OperationId) {
         if let Some(id) = framework.operations.get(own_id) {
             self.leave_to_itself(id);
@@ -152,7 +151,7 @@ impl State {
         let Some(record) = self.operations.get_mut(id) else { return };
         Arc::make_mut(record).is_acknowledged = true;
         let record = Arc::clone(record);
-        // As long as it is an order, that is the same record.
+        // Keep the agent's pending order identical to the record.
         if let Some(agent) = self.agent_mut(&record.agent_id)
             && let Some(order) = agent.pending.get_mut(&record.seq)
             && order.operation_id == *id
@@ -164,15 +163,15 @@ impl State {
         }
     }
 
-    /// A launch has reached its agent, or failed there or in the fold: then its tasks never ran.
+    /// Handles a settled launch. If it failed, on the agent or in the fold, its tasks are dropped.
     fn launch_settled(&mut self, record: &OperationRecord, launch: &Launch) -> Vec<Effect> {
         let (agent_id, framework_id) = (&record.agent_id, &launch.framework_id);
-        // The launch may have been on its way when its framework was removed.
+        // The framework may have been removed while the launch was in flight.
         let shutdown = self.framework_shutdown(agent_id, framework_id);
         let shutdown = shutdown.map(|asked| Effect::Instruct(agent_id.clone(), Box::new(asked)));
         let mut effects = Vec::from_iter(shutdown);
         match record.state {
-            // Of a gone agent the tasks have ended before its orders.
+            // The tasks of a gone agent were ended before its orders.
             OperationState::Pending | OperationState::Finished | OperationState::GoneByOperator => {
             }
             OperationState::Failed if self.may_have_run(record) => {
@@ -186,7 +185,8 @@ impl State {
         effects
     }
 
-    /// Drops the tasks of a launch whose outcome is unknown, and has their agent end them.
+    /// Drops the tasks of a launch whose outcome is unknown, and instructs their agent to stop
+    /// them.
     fn stop_launched(&mut self, record: &OperationRecord, launch: &Launch) -> Vec<Effect> {
         let agent_id = &record.agent_id;
         let mut processes = self.processes_on(agent_id, |id| *id == launch.framework_id);
@@ -197,7 +197,7 @@ impl State {
             Process::Executor(name) => agent.executors.contains_key(name),
             Process::Task(_) => false,
         };
-        // An executor that stays on record goes on: only the task in it is stopped.
+        // An executor that is still recorded keeps running; only its task is stopped.
         let entries = processes.into_iter().filter_map(|(process, entry)| {
             let process = match is_kept(&process) {
                 true => {
@@ -222,7 +222,7 @@ impl State {
         for task in &launch.tasks {
             let name =
                 TaskName { framework_id: framework_id.clone(), task_id: task.task_id.clone() };
-            // The id may be in use again.
+            // The task id may have been reused by a later launch.
             let is_meant = self
                 .task(framework_id, &task.task_id)
                 .is_some_and(|task| task.launch == record.seq && task.agent_id == record.agent_id);
@@ -235,7 +235,7 @@ impl State {
         effects
     }
 
-    /// The executor that a failed launch would have started, unless another task waits for it.
+    /// Removes the executor that a failed launch would have started, unless another task needs it.
     fn unused_executor(&mut self, agent_id: &AgentId, launch: &Launch) -> Option<Effect> {
         let executor = launch.executor.as_ref().filter(|_| launch.is_executor_new)?;
         let executor_id = &executor.executor_id;

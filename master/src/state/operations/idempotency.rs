@@ -1,5 +1,5 @@
-//! Idempotency keys: the command and the response of each key. A key is kept for an hour of cluster
-//! time, or for five minutes when the table is crowded; the oldest always goes first.
+//! Idempotency keys, each stored with its command's digest and response. A key is kept for an hour
+//! of cluster time, or for five minutes when the table is crowded; the oldest expires first.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,37 +16,37 @@ use crate::state::codec::{digest, encoded_bytes};
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, Response, level, limits};
 
-/// A caller's own name for a command, so that a repeat is answered and not executed again. 1 to
-/// [`limits::KEY_BYTES_MAX`] bytes without control characters, scoped to the principal.
+/// A caller-chosen key that makes a command safe to retry. It has 1 to [`limits::KEY_BYTES_MAX`]
+/// bytes without control characters, and is scoped to the principal.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct IdempotencyKey(String);
 
-/// Why a text is no key.
+/// The reason that a string is not a valid key.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidKey {
-    /// It is the empty text.
+    /// The key is empty.
     #[error("idempotency key is empty")]
     Empty,
-    /// It is too long.
+    /// The key is too long.
     #[error("idempotency key has {bytes} bytes, more than {}", limits::KEY_BYTES_MAX)]
     TooLong {
-        /// Its length.
+        /// The length in bytes.
         bytes: usize,
     },
-    /// It holds a control character.
-    #[error("idempotency key holds the control character {character:?}")]
+    /// The key contains a control character.
+    #[error("idempotency key contains the control character {character:?}")]
     Character {
-        /// The first one.
+        /// The first control character.
         character: char,
     },
 }
 
 impl IdempotencyKey {
-    /// Checks the form of a key.
+    /// Validates a key.
     ///
     /// # Errors
-    /// Says what is wrong with the text.
+    /// Fails if the text is empty, too long or contains a control character.
     pub fn parse(text: impl Into<String>) -> Result<Self, InvalidKey> {
         let text = text.into();
         if text.is_empty() {
@@ -60,7 +60,7 @@ impl IdempotencyKey {
             None => Ok(Self(text)),
         }
     }
-    /// The text of the key.
+    /// Returns the key as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -93,12 +93,12 @@ impl From<IdempotencyKey> for String {
     }
 }
 
-/// Whose table of keys is full.
+/// The scope of a limit on idempotency keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyQuota {
-    /// That of all callers together.
+    /// All callers together.
     Cluster,
-    /// That of one principal; none for callers without one.
+    /// One principal, or with `None` all unauthenticated callers.
     Caller(Option<Principal>),
 }
 
@@ -112,34 +112,34 @@ impl fmt::Display for KeyQuota {
     }
 }
 
-/// A key under its principal.
+/// An idempotency key with the principal that it is scoped to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeyName {
-    /// Who used it.
+    /// The caller that used the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<Principal>,
-    /// The key.
+    /// The caller-chosen key.
     pub key: IdempotencyKey,
 }
 
-/// A key that was used.
+/// A stored key with its response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyEntry {
-    /// Its place in the order of first uses.
+    /// Sequence number, in order of first use.
     pub number: u64,
-    /// The key.
+    /// The key and its principal.
     pub name: KeyName,
-    /// SHA-256 of the command without times and ids.
+    /// SHA-256 of the command, excluding the ids that the leader generates.
     pub digest: [u8; 32],
-    /// What it came to.
+    /// The response to repeat on a retry.
     pub response: Response,
-    /// The entry that decided it.
+    /// Index of the log entry that first used the key.
     pub index: LogIndex,
-    /// Cluster time of that.
+    /// Cluster time of that entry.
     pub clock: Timestamp,
 }
 
-/// All keys.
+/// The table of stored idempotency keys.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct KeyTable {
     entries: PersistentMap<KeyName, Arc<KeyEntry>>,
@@ -150,24 +150,25 @@ pub struct KeyTable {
     next: u64,
 }
 
-/// What keys take.
+/// The size of a set of keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct KeyUsage {
-    /// Their number.
+    /// Number of keys.
     pub keys: u64,
     /// The encoded size of their entries.
     pub bytes: u64,
 }
 
-/// Bounds of the table.
+/// Limits of the key table.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyLimits {
-    /// From here on, keys expire after [`limits::KEY_RETENTION_MIN`]. It is below the other two,
-    /// so that only younger keys can fill the table.
+    /// The usage from which keys expire after [`limits::KEY_RETENTION_MIN`]. It is below the other
+    /// two limits, so that only younger keys can fill the table.
     pub crowded: Option<KeyUsage>,
-    /// New keys of one principal, or of all callers without one, are refused from here on.
+    /// The usage from which new keys of one principal, or of all unauthenticated callers, are
+    /// rejected.
     pub principal: KeyUsage,
-    /// All new keys are refused from here on.
+    /// The usage from which all new keys are rejected.
     pub cluster: KeyUsage,
 }
 
@@ -177,17 +178,17 @@ impl KeyLimits {
     }
 }
 
-/// A key's command before it is decided.
+/// The result of looking up a command's key.
 #[derive(Debug)]
 pub(crate) enum Looked {
-    /// It was decided before: this is the answer.
+    /// The command is a retry, with this stored response.
     Known(Response),
-    /// It is to be decided, and put on record under this digest.
+    /// The key is new. The response is to be stored under this digest.
     Fresh([u8; 32]),
 }
 
 impl KeyTable {
-    /// Forgets what is older than promised, a bounded number at a time.
+    /// Removes expired keys, a bounded number per call.
     pub(crate) fn expire(&mut self, clock: Timestamp, bounds: &KeyLimits) {
         for _ in 0..limits::KEYS_EXPIRED_AT_ONCE_MAX {
             let Some((number, entry)) = self.by_age.first() else { return };
@@ -212,7 +213,8 @@ impl KeyTable {
         }
     }
 
-    /// What is known of a command's key.
+    /// Looks up a key. Fails if it was used for another command, or if it is new and the table is
+    /// full.
     pub(crate) fn look_up(
         &self,
         name: &KeyName,
@@ -233,7 +235,7 @@ impl KeyTable {
         Ok(Looked::Fresh(digest))
     }
 
-    /// Puts an outcome on record, if it is of a kind that is repeated.
+    /// Stores a response, if it is of a kind that retries repeat.
     pub(crate) fn keep(
         &mut self,
         now: Moment,
@@ -248,7 +250,7 @@ impl KeyTable {
             | Response::Purging { .. }
             | Response::Changing { .. }
             | Response::Done => true,
-            // A repeat changes nothing.
+            // A retry changes nothing, so it must not repeat the audit diff.
             Response::Amended(_) => return self.keep(now, name, digest, &Response::Ruled),
             Response::Rejected(rejection) => rejection.is_kept_under_key(),
             Response::Registered { .. }
@@ -263,14 +265,14 @@ impl KeyTable {
         }
     }
 
-    /// Whether its number was given out, and neither that nor its name is another entry's.
+    /// Returns whether a decoded entry has an issued number and collides with no other entry.
     pub(crate) fn has_place_for(&self, entry: &KeyEntry) -> bool {
         entry.number < self.next
             && !self.by_age.contains_key(&entry.number)
             && !self.entries.contains_key(&entry.name)
     }
 
-    /// Puts an entry in its place.
+    /// Inserts an entry and updates the usage counters.
     pub(crate) fn insert(&mut self, entry: KeyEntry) {
         let entry = Arc::new(entry);
         let cost = KeyUsage { keys: 1, bytes: encoded_bytes(&*entry) };
@@ -283,7 +285,7 @@ impl KeyTable {
         self.entries.insert_mut(entry.name.clone(), entry);
     }
 
-    /// The number of the next first use.
+    /// Returns the sequence number of the next key.
     pub(crate) const fn next(&self) -> u64 {
         self.next
     }
@@ -292,18 +294,18 @@ impl KeyTable {
         self.next = next;
     }
 
-    /// All entries, oldest first.
+    /// Returns all entries, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &KeyEntry> {
         self.by_age.values().map(Arc::as_ref)
     }
 
-    /// How many keys are kept.
+    /// Returns the number of stored keys.
     #[must_use]
     pub const fn len(&self) -> u64 {
         self.all.keys
     }
 
-    /// Whether none is kept.
+    /// Returns whether the table is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.all.keys == 0
@@ -322,7 +324,8 @@ impl KeyUsage {
     const fn is_below(self, limit: Self) -> bool {
         self.keys < limit.keys && self.bytes < limit.bytes
     }
-    /// Room for one more. The last outcome may go over the size; it is bounded by itself.
+    /// Checks that another key fits. The last response may exceed the byte limit by its own bounded
+    /// size.
     fn within(self, quota: KeyQuota, limit: Self) -> Result<(), Rejection> {
         if self.is_below(limit) {
             return Ok(());
@@ -332,7 +335,8 @@ impl KeyUsage {
     }
 }
 
-/// What a command asks, without who gave it which names: what a repeat has in common.
+/// Hashes the parts of a command that a retry repeats, which excludes leader-generated operation
+/// ids.
 fn body_digest(command: &Command) -> [u8; 32] {
     let versions = &command.if_versions;
     match &command.kind {
@@ -395,7 +399,7 @@ mod tests {
     use super::*;
     use crate::state::command::SourceAddr;
 
-    /// The real limits divided by 1,000: one call a second stands for a thousand.
+    /// Returns the real limits divided by 1,000, so that one call a second represents a thousand.
     fn scaled() -> KeyLimits {
         let part = |it: KeyUsage| KeyUsage { keys: it.keys / 1_000, bytes: it.bytes / 1_000 };
         let KeyLimits { crowded, principal, cluster } = *KeyLimits::at(level::HARDENING);

@@ -1,5 +1,12 @@
-//! Operations: the order that one becomes, and its record until long after it ended. Whether it
-//! may run is decided in `checks.rs`. Next: `checks.rs`.
+//! Resource operations and their records. An accepted operation is applied to its agent's total at
+//! once and becomes that agent's next order. It stays pending until the agent confirms it, and its
+//! record is then retained for queries, up to `limits::SETTLED_OPERATIONS_MAX`.
+//!
+//! - `checks.rs`: validation against an agent
+//! - `transactions.rs`: several operations committed atomically
+//! - `dry_run.rs`, `explain.rs`: the same checks without a change
+//! - `feedback.rs`: settlement, status updates and eviction
+//! - `idempotency.rs`: idempotency keys
 
 mod checks;
 pub mod dry_run;
@@ -26,16 +33,16 @@ use super::command::rejection::Rejection;
 use super::command::{Effect, Response, level};
 use super::{Moment, State};
 
-/// Where an operation stands.
+/// The state of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OperationState {
     /// Committed, and not yet confirmed by its agent.
     Pending,
     /// Durable on its agent.
     Finished,
-    /// Not done; its inputs are free again.
+    /// The operation had no effect, and its inputs are free again.
     Failed,
-    /// Its agent was given up first.
+    /// An operator marked the agent gone before it confirmed the operation.
     GoneByOperator,
 }
 
@@ -50,52 +57,52 @@ impl fmt::Display for OperationState {
     }
 }
 
-/// An operation from its acceptance until it is forgotten.
+/// The record of an accepted operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperationRecord {
-    /// Its name.
+    /// The cluster-wide operation id.
     pub operation_id: OperationId,
-    /// Where it runs.
+    /// The target agent.
     pub agent_id: AgentId,
-    /// Its number among the agent's orders.
+    /// The sequence number among the agent's orders.
     pub seq: Seq,
-    /// What it does; volumes as they are stored, not as they were asked for.
+    /// The operation, with volumes in their stored form and not as requested.
     pub operation: Operation,
-    /// Where it stands.
+    /// The current state.
     pub state: OperationState,
-    /// Who asked.
+    /// The principal that requested the operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<Principal>,
-    /// The entry that accepted it.
+    /// Index of the log entry that accepted it.
     pub index: LogIndex,
     /// Wall time of its acceptance, for display.
     pub submitted_at: Timestamp,
-    /// Wall time of its end, for display.
+    /// Wall time at which it settled, for display.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settled_at: Option<Timestamp>,
-    /// Why it failed.
+    /// The reason for a failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// The transaction that it is part of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transaction_id: Option<TransactionId>,
-    /// The framework that asked; none for an operator's.
+    /// The requesting framework. `None` for an operator's request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub framework_id: Option<FrameworkId>,
-    /// The framework's own name for it: it wants to hear what became of it.
+    /// The framework-assigned operation id. Setting it requests status updates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub own_id: Option<OperationId>,
-    /// Whether nobody waits any longer to hear of its end.
+    /// Whether the final status was acknowledged or no longer needs to be.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_acknowledged: bool,
-    /// What it did to the agent's total, until the agent confirms it. Not stored.
+    /// The entries of the agent's total that it changed, kept until it settles. Not serialized.
     #[serde(skip)]
     pub trace: Trace,
 }
 
 impl OperationRecord {
-    /// A name in the form of a UUID (version 8), made from the operation id: Mesos' clients
-    /// want one. The same on every master.
+    /// Derives the version 8 UUID that Mesos clients expect from the agent and operation ids, using
+    /// FNV-1a. Every master computes the same one.
     #[must_use]
     pub fn uuid(&self) -> [u8; 16] {
         const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
@@ -109,7 +116,7 @@ impl OperationRecord {
         uuid[8] = (uuid[8] & 0x3f) | 0x80;
         uuid
     }
-    /// The order for the agent.
+    /// Returns the order to send to the agent.
     #[must_use]
     pub fn order(&self) -> Order {
         Order {
@@ -118,7 +125,7 @@ impl OperationRecord {
             operation: self.operation.clone(),
         }
     }
-    /// Whether it launches tasks: then it is an order like others, and no operation to show.
+    /// Returns whether this is a launch. Launches are orders too, but are not listed as operations.
     #[must_use]
     pub const fn is_launch(&self) -> bool {
         match self.operation {
@@ -131,7 +138,7 @@ impl OperationRecord {
             | Operation::Shrink { .. } => false,
         }
     }
-    /// Whether it has ended.
+    /// Returns whether the operation is in a terminal state.
     #[must_use]
     pub const fn is_settled(&self) -> bool {
         match self.state {
@@ -150,7 +157,7 @@ impl fmt::Display for OperationRecord {
     }
 }
 
-/// Mesos' name of the operation.
+/// Returns Mesos' name for the operation type.
 #[must_use]
 pub const fn name(operation: &Operation) -> &'static str {
     match operation {
@@ -165,7 +172,7 @@ pub const fn name(operation: &Operation) -> &'static str {
     }
 }
 
-/// An operation on one line.
+/// Formats an operation on one line.
 pub(crate) fn describe(operation: &Operation) -> String {
     use super::command::rejection::list;
     let subject = match operation {
@@ -187,20 +194,20 @@ pub(crate) fn describe(operation: &Operation) -> String {
     format!("{} {subject}", name(operation))
 }
 
-/// When and for whom operations are accepted.
+/// The time and caller for which orders are issued.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stamp<'a> {
     pub(super) now: Moment,
-    /// The feature level in force.
+    /// The active feature level.
     pub(super) level: u32,
     pub(super) principal: Option<&'a Principal>,
     pub(super) transaction_id: Option<&'a TransactionId>,
-    /// The framework that asks, and its own name for the operation.
+    /// The requesting framework and its id for the operation.
     pub(super) framework: Option<(&'a FrameworkId, Option<&'a OperationId>)>,
 }
 
 impl Agent {
-    /// Takes an operation among its orders, or says why not and stays as it was.
+    /// Checks an operation and issues it as an order. A rejection leaves the agent unchanged.
     pub(super) fn accept(
         this: &mut Arc<Self>,
         stamp: &Stamp<'_>,
@@ -219,13 +226,15 @@ impl Agent {
         })
     }
 
-    /// Makes an operation its next order, if the total holds what it takes: all or nothing.
+    /// Applies an operation to the total and appends it to the pending orders. Changes nothing if
+    /// the total lacks its inputs.
     pub(super) fn give(
         &mut self,
         stamp: &Stamp<'_>,
         operation_id: &OperationId,
         operation: Operation,
     ) -> Result<Arc<OperationRecord>, Box<(Unconvertible, Operation)>> {
+        // This must run first: once the total has changed, new reservations look like old ones.
         let begun = self.begun_by(stamp, &operation);
         let trace = match self.total.apply_ahead_of(&mut self.confirmed, &operation) {
             Ok(trace) => trace,

@@ -1,6 +1,6 @@
-//! Transactions: several operations on one or many agents, all or none in one log entry, and
-//! the record of how they ended on their agents. They are tried on copies of the agents, which
-//! take the agents' places only when each of them fits. Next: `dry_run.rs`.
+//! Transactions: several operations on one or more agents, committed atomically in one log entry.
+//! They run on copies of the agents, which are stored only if every operation succeeds. Execution
+//! on the agents is not atomic, so the record tracks each operation's outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,21 +17,21 @@ use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Command, Effect, Response, limits};
 use crate::state::{Moment, State};
 
-/// Name of a transaction: `<term>-<n>`, from the same sequence as operations. Its operations
-/// are `<term>-<n>.1` and so on.
+/// A transaction id, `<term>-<n>`, from the same sequence as operation ids. Its operations are
+/// `<term>-<n>.1` and so on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TransactionId(OperationId);
 
 impl TransactionId {
-    /// Checks the form of `text`.
+    /// Validates a transaction id.
     ///
     /// # Errors
-    /// Says what is wrong with the text.
+    /// Fails if the text is not a valid operation id.
     pub fn parse(text: impl AsRef<str>) -> Result<Self, InvalidId> {
         OperationId::parse(text).map(Self)
     }
-    /// The text of the id.
+    /// Returns the id as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         self.0.as_str()
@@ -53,22 +53,22 @@ impl fmt::Display for TransactionId {
 /// One operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Where.
+    /// The target agent.
     pub agent_id: AgentId,
-    /// Its fresh name.
+    /// A new, unique id for the operation.
     pub operation_id: OperationId,
-    /// What.
+    /// The operation to run.
     pub operation: Operation,
 }
 
-/// Where a transaction stands.
+/// The state of a transaction, derived from those of its operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TransactionState {
-    /// All of it is in the log, and none of it has failed; some agents have not confirmed.
+    /// The transaction is in the log and nothing has failed, but some agents have not confirmed.
     Committed,
     /// Durable on every agent.
     Finished,
-    /// Some operations failed on their agents; the others stand.
+    /// Some operations failed on their agents. The others are not rolled back.
     Partial,
     /// Every operation failed on its agent.
     Failed,
@@ -85,34 +85,34 @@ impl fmt::Display for TransactionState {
     }
 }
 
-/// A transaction, for as long as one of its operations is on record.
+/// The record of a transaction, kept as long as any of its operations is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionRecord {
-    /// Its name.
+    /// The transaction's id.
     pub transaction_id: TransactionId,
-    /// Who asked.
+    /// The principal that requested the transaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<Principal>,
-    /// The entry that accepted it.
+    /// Index of the log entry that accepted it.
     pub index: LogIndex,
     /// Wall time of its acceptance, for display.
     pub submitted_at: Timestamp,
-    /// Wall time of the end of its last operation, for display.
+    /// Wall time at which its last operation settled, for display.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settled_at: Option<Timestamp>,
-    /// Its operations, in order.
+    /// The ids of its operations, in order.
     pub operation_ids: Vec<OperationId>,
-    /// How many have not ended.
+    /// Number of pending operations.
     pub pending: u64,
-    /// Those that failed on their agents.
+    /// The operations that failed or whose agent is gone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed: Vec<OperationId>,
-    /// How many of its operations are still on record.
+    /// Number of its operations that have not been evicted.
     pub remembered: u64,
 }
 
 impl TransactionRecord {
-    /// Where it stands.
+    /// Returns the state of the transaction.
     #[must_use]
     pub const fn state(&self) -> TransactionState {
         if self.failed.is_empty() {
@@ -123,7 +123,7 @@ impl TransactionRecord {
             TransactionState::Partial
         }
     }
-    /// Whether each of its operations has ended.
+    /// Returns whether all operations have settled.
     #[must_use]
     pub const fn is_settled(&self) -> bool {
         self.pending == 0
@@ -157,7 +157,7 @@ impl<'a> Draft<'a> {
         Self { state, agents: BTreeMap::new(), records: Vec::new(), names: BTreeSet::new() }
     }
 
-    /// Runs one operation after those before it; a refused one leaves no trace.
+    /// Runs one operation on the draft. A rejected one has no effect.
     pub(crate) fn run(
         &mut self,
         stamp: &Stamp<'_>,
@@ -171,20 +171,20 @@ impl<'a> Draft<'a> {
             let agent = self.state.known_agent(agent_id)?;
             self.agents.insert(agent_id.clone(), Arc::clone(agent));
         }
-        let agent = self.agents.get_mut(agent_id).expect("put in above");
+        let agent = self.agents.get_mut(agent_id).expect("inserted above");
         let record = Agent::accept(agent, stamp, (operation_id, operation))?;
         self.names.insert(operation_id.clone());
         self.records.push(record);
         Ok(())
     }
 
-    /// The agents as they would be.
+    /// Returns the draft's copies of the agents.
     pub(crate) fn agents(&self) -> impl Iterator<Item = &Agent> {
         self.agents.values().map(Arc::as_ref)
     }
 
-    /// Names a refused operation by its place. What an earlier one of the same transaction took
-    /// is named by its place too: its id has never been.
+    /// Wraps a rejection with the operation's position. Blocking operations from the same
+    /// transaction are named by position too, because their ids are never committed.
     pub(crate) fn refuse(&self, position: usize, mut rejection: Rejection) -> Rejection {
         if let Rejection::Insufficient { blocked_by, .. } = &mut rejection {
             for id in blocked_by {
@@ -198,18 +198,18 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// A refused operation, named by its place.
+/// Wraps a rejection with the position of its operation.
 pub(crate) fn member(position: usize, rejection: Rejection) -> Rejection {
     Rejection::Member { position: position as u64, rejection: Box::new(rejection) }
 }
 
-/// How an operation of a request is called before it has an id.
+/// Returns the placeholder id `operations[<position>]`.
 pub(super) fn place(position: usize) -> OperationId {
     OperationId::parse(format!("operations[{position}]"))
         .expect("letters, digits and brackets are an id")
 }
 
-/// Whether a transaction may have so many operations.
+/// Checks the number of operations in a transaction.
 pub(super) fn check_size(operations: usize) -> Result<(), Rejection> {
     match operations {
         1..=limits::TRANSACTION_OPERATIONS_MAX => Ok(()),
@@ -218,7 +218,7 @@ pub(super) fn check_size(operations: usize) -> Result<(), Rejection> {
 }
 
 impl State {
-    /// All of a transaction's operations, or none of them.
+    /// Applies all operations of a transaction, or none of them.
     pub(crate) fn transact(
         &mut self,
         now: Moment,
@@ -277,7 +277,7 @@ impl State {
         Ok((Response::Transacted { transaction_id, operation_ids, versions }, effects))
     }
 
-    /// Takes note of an operation's end in its transaction.
+    /// Updates a transaction when one of its operations settles.
     pub(super) fn settle_member(&mut self, record: &OperationRecord) -> Option<Effect> {
         let transaction_id = record.transaction_id.as_ref()?;
         let transaction = Arc::make_mut(self.transactions.get_mut(transaction_id)?);
@@ -294,7 +294,7 @@ impl State {
             .then(|| Effect::Change(Change::TransactionMoved(transaction_id.clone(), after)))
     }
 
-    /// Forgets a transaction with the last of its operations.
+    /// Counts an evicted operation, and evicts the transaction with its last one.
     pub(super) fn forget_member(&mut self, record: &OperationRecord) {
         let Some(transaction_id) = &record.transaction_id else { return };
         let Some(transaction) = self.transactions.get_mut(transaction_id) else { return };

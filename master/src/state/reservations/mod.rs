@@ -1,6 +1,10 @@
-//! Reservations as their owners see them: what an agent holds under one stack, with a stable id.
-//! Amounts that Mesos merges are one reservation (spec §1.6), so that its id names the agent and
-//! the stack. A pure query. Next: `confirm.rs`.
+//! Reservations and the policies that govern them. Mesos merges amounts with the same reservation
+//! stack, so a reservation is everything on one agent under one stack, and its stable id is derived
+//! from those two.
+//!
+//! - `safeguards.rs`: volume protection and the trash
+//! - `owner_guard.rs`: restricts a role's resources to the principal that made them
+//! - `ownership/`: owning frameworks, leases and purges
 
 pub mod owner_guard;
 pub mod ownership;
@@ -13,7 +17,7 @@ use resources::set::Resources;
 use super::agents::Agent;
 
 impl Agent {
-    /// Everything reserved on this agent, static reservations and volumes included, by stack.
+    /// Returns this agent's reservations by stack, including static ones and their volumes.
     pub fn reservations(&self) -> impl Iterator<Item = (ReservationId, Stack, Resources)> + '_ {
         let groups = self.total.by_reservation().into_iter();
         groups.map(|(stack, held)| (reservation_id(&self.id, &stack), stack, held))

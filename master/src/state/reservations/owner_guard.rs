@@ -1,7 +1,6 @@
-//! The owner guard. Mesos offers what is reserved for a role to every framework in it, so that one
-//! of them can clean up another one's volumes. In a guarded role each thing is for the frameworks
-//! of the principal that made it. Must not know of operators: access control lists rule those.
-//! Next: `audit.rs`.
+//! The owner guard. Mesos offers a role's reservations to every framework in the role, so one
+//! framework can destroy another's volumes. In a guarded role, only frameworks of the principal
+//! that made a resource may use it. Operators are governed by ACLs instead.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,30 +14,30 @@ use serde::{Deserialize, Serialize};
 use crate::state::State;
 use crate::state::command::{Change, Effect};
 
-/// The roles in which owners are guarded. A guard holds for its role alone, not for those below.
+/// The roles that have the owner guard. A guard does not extend to subroles.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GuardedRoles(Arc<BTreeSet<Role>>);
 
 impl GuardedRoles {
-    /// Whether no role is guarded.
+    /// Returns whether no role is guarded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether this role is.
+    /// Returns whether this role is guarded.
     #[must_use]
     pub fn contains(&self, role: &Role) -> bool {
         self.0.contains(role)
     }
 
-    /// The roles, by name.
+    /// Returns the guarded roles, by name.
     pub fn iter(&self) -> impl Iterator<Item = &Role> {
         self.0.iter()
     }
 
-    /// Whether a resource is guarded for somebody else than `principal`. A volume is its creator's,
-    /// anything else its reserver's; what names neither is everybody's.
+    /// Returns whether a resource is guarded for an owner other than `principal`. The owner is a
+    /// volume's creator, or else the reserving principal. A resource with neither is not guarded.
     #[must_use]
     pub fn is_anothers(&self, resource: &Resource, principal: Option<&Principal>) -> bool {
         let Some(top) = resource.reservations.last() else { return false };
@@ -46,8 +45,8 @@ impl GuardedRoles {
         self.contains(&top.role) && owner.is_some() && owner != principal
     }
 
-    /// Whether frameworks of `principal` may be offered a resource. A shared volume is made for
-    /// others to use.
+    /// Returns whether frameworks of `principal` may be offered a resource. Shared volumes are
+    /// exempt.
     #[must_use]
     pub fn may_use(&self, resource: &Resource, principal: Option<&Principal>) -> bool {
         resource.shared || !self.is_anothers(resource, principal)
@@ -58,12 +57,12 @@ impl GuardedRoles {
     }
 }
 
-/// Puts the guard on a role, or takes it off.
+/// Turns the owner guard of a role on or off.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuardUpdate {
-    /// Which.
+    /// The role to change.
     pub role: Role,
-    /// What it is from now on.
+    /// The new setting.
     pub is_guarded: bool,
 }
 
@@ -75,7 +74,7 @@ impl fmt::Display for GuardUpdate {
 }
 
 impl State {
-    /// The roles in which owners are guarded.
+    /// Returns the roles that have the owner guard.
     #[must_use]
     pub const fn guarded_roles(&self) -> &GuardedRoles {
         &self.guarded_roles

@@ -1,6 +1,6 @@
-//! What stands between a volume and its end (contract, extensions): nobody destroys a protected
-//! one, and one in the trash keeps its data for a while, can be restored, and is used by nobody
-//! until then. Must not know when that while is over: the leader asks. Next: `tenure.rs`.
+//! Volume protection and the trash (see docs/http-api.md). A protected volume cannot be destroyed.
+//! A trashed volume cannot be used, but keeps its data and can be restored until its deadline, when
+//! the leader proposes `EmptyTrash`.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,26 +17,26 @@ use crate::state::command::rejection::{Rejection, list};
 use crate::state::command::{Change, Effect, Response, level};
 use crate::state::{Moment, State};
 
-/// A volume of an agent: an id is unique per role there.
+/// Identifies a volume on an agent, where volume ids are unique per role.
 pub type VolumeName = (Role, VolumeId);
 
-/// A safeguard of a volume.
+/// The safeguard on a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Safeguard {
-    /// Nobody destroys it.
+    /// The volume cannot be destroyed.
     Protected,
-    /// It is destroyed later, unless it is restored before.
+    /// The volume is destroyed at a deadline unless it is restored.
     Trashed {
         /// Cluster time until which it can be restored.
         until: Timestamp,
-        /// Who threw it away.
+        /// The principal that trashed the volume.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         principal: Option<Principal>,
     },
 }
 
 impl Safeguard {
-    /// Its kind alone.
+    /// Returns the safeguard without its details.
     #[must_use]
     pub const fn kind(&self) -> Guard {
         match self {
@@ -46,12 +46,12 @@ impl Safeguard {
     }
 }
 
-/// The kinds of safeguards.
+/// The kind of a safeguard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Guard {
-    /// Against being destroyed.
+    /// The volume is protected.
     Protected,
-    /// Against being lost at once.
+    /// The volume is in the trash.
     Trashed,
 }
 
@@ -64,19 +64,19 @@ impl fmt::Display for Guard {
     }
 }
 
-/// What becomes of the safeguards of volumes. Each can be repeated, and does nothing then.
+/// A change to the safeguards of volumes. Each can be repeated; `Trash` then resets the deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Care {
-    /// Nobody shall destroy them.
+    /// Prevent the volumes from being destroyed.
     Protect,
-    /// They may be destroyed again.
+    /// Remove the protection.
     Unprotect,
-    /// They are to be destroyed after this time.
+    /// Move the volumes to the trash.
     Trash {
-        /// Cluster time.
+        /// How long they can be restored, in cluster time.
         grace: Duration,
     },
-    /// They are not to be destroyed after all.
+    /// Take the volumes out of the trash.
     Restore,
 }
 
@@ -91,14 +91,14 @@ impl fmt::Display for Care {
     }
 }
 
-/// What was done to the safeguards of volumes.
+/// The event for a change of safeguards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Safeguarded {
-    /// Where.
+    /// The agent that has the volumes.
     pub agent_id: AgentId,
-    /// Which, as they are on record.
+    /// The volumes, in stored form.
     pub volumes: Vec<Resource>,
-    /// What.
+    /// The change that was made.
     pub care: Care,
 }
 
@@ -109,7 +109,7 @@ impl fmt::Display for Safeguarded {
 }
 
 impl Agent {
-    /// The safeguard of a volume, if it has one.
+    /// Returns the safeguard of a volume, if it has one.
     #[must_use]
     pub fn safeguard(&self, volume: &Resource) -> Option<&Safeguard> {
         if self.tenure.safeguards.is_empty() {
@@ -119,7 +119,7 @@ impl Agent {
         }
     }
 
-    /// Volumes in the trash, and until when they can be restored.
+    /// Returns the names of trashed volumes with their deadlines.
     pub fn trash(&self) -> impl Iterator<Item = (&VolumeName, Timestamp)> {
         self.tenure.safeguards.iter().filter_map(|(name, safeguard)| match safeguard {
             Safeguard::Protected => None,
@@ -127,18 +127,18 @@ impl Agent {
         })
     }
 
-    /// The same volumes as they are on record.
+    /// Returns the trashed volumes as resources.
     pub fn trashed(&self) -> impl Iterator<Item = &Resource> {
         self.trash().filter_map(|((role, id), _)| self.total.find_volume(role, id))
     }
 
-    /// Whether the agent has not said that the directory of a volume is missing or another one.
+    /// Returns `false` if the agent reported the volume's directory as missing or replaced.
     #[must_use]
     pub fn is_available(&self, volume: &VolumeName) -> bool {
         !self.unavailable.iter().filter_map(name_of).any(|name| name == *volume)
     }
 
-    /// Whether none of these volumes has such a safeguard.
+    /// Checks that none of these volumes has this kind of safeguard.
     pub(crate) fn have_no(&self, guard: Guard, volumes: &[Resource]) -> Result<(), Rejection> {
         let has_it = |volume: &&Resource| {
             self.safeguard(volume).is_some_and(|safeguard| safeguard.kind() == guard)
@@ -150,8 +150,8 @@ impl Agent {
         }
     }
 
-    /// A volume that is made or destroyed has no safeguard: neither one of an earlier volume of
-    /// its name, nor one that outlives it.
+    /// Clears the safeguards of created or destroyed volumes, so that none passes to a later volume
+    /// with the same id.
     pub(crate) fn drop_safeguards(&mut self, operation: &Operation) {
         if self.tenure.safeguards.is_empty() {
             return;
@@ -187,7 +187,7 @@ impl Agent {
 }
 
 impl State {
-    /// Changes the safeguards of volumes: of all that are named, or of none.
+    /// Changes the safeguards of all listed volumes, or of none.
     pub(crate) fn safeguard(
         &mut self,
         now: Moment,
@@ -206,7 +206,7 @@ impl State {
             agent.moved(now.index);
         }
         let mut effects = vec![Effect::CapacityChanged(agent_id.clone())];
-        // Events have the same places on all masters.
+        // Gated by level, because event cursors must be the same on all masters.
         if self.level() >= level::PARTICULARS {
             let what = Safeguarded { agent_id: agent_id.clone(), volumes, care };
             effects.push(Effect::Change(Change::Safeguarded(Box::new(what))));
@@ -214,8 +214,8 @@ impl State {
         Ok((Response::Done, effects))
     }
 
-    /// Destroys a volume whose time in the trash is over. One that was restored meanwhile, or
-    /// thrown away again, is left alone.
+    /// Destroys a trashed volume at its deadline. Skips one that was restored or trashed again
+    /// since the proposal.
     pub(crate) fn empty_trash(
         &mut self,
         now: Moment,
@@ -238,9 +238,10 @@ impl State {
 }
 
 impl Agent {
-    /// The volumes as they are on record, if their safeguards may be changed like this.
+    /// Checks that the action is allowed, and returns the volumes in stored form.
     fn check_care(&self, volumes: &[Resource], care: Care) -> Result<Vec<Resource>, Rejection> {
-        // Keeping a volume asks nothing of its agent, and must not have to wait for it.
+        // Only trashing leads to an order. The other actions must also work while the agent is
+        // absent.
         if matches!(care, Care::Trash { .. }) {
             self.accepts_operations()?;
         }
@@ -257,7 +258,7 @@ impl Agent {
     }
 }
 
-/// None of what is no volume.
+/// Returns a volume's role and id, or `None` for any other resource.
 pub(crate) fn name_of(volume: &Resource) -> Option<VolumeName> {
     Some((volume.reservation_role()?.clone(), volume.volume_id()?.clone()))
 }

@@ -1,29 +1,29 @@
-//! Scripts of the leader's core. The script plays the shell and the log:
+//! Runs the golden scripts of the leader core. The runner replaces the I/O shell and the Raft log.
 //!
 //! ```text
-//! state COMMAND…                     applies a command of the state scripts, with no effect
-//! office TERM · lost                 this master begins or ceases to lead
+//! state COMMAND…                     applies a state-script command and drops its effects
+//! office TERM · lost                 this master gains or loses leadership
 //! call C AGENT VERB LIST [as=PRINCIPAL] [key=KEY] [if=AGENT:VERSION]
-//! rule C quota … (or weigh, maintain, down, up) [as=PRINCIPAL] [key=KEY]     as in the state
-//! scripts
+//! rule C quota … (or weigh, maintain, down, up) [as=PRINCIPAL] [key=KEY]
 //! transact C AGENT VERB LIST | AGENT VERB LIST … [key=KEY] · wait W OP
-//! open S [as=PRINCIPAL] · close S    a stream opens or ends
-//! masters ADDRESS…                   the members that the leader knows
+//! open S [as=PRINCIPAL] · close S    an agent's stream opens or closes
+//! masters ADDRESS…                   sets the members that the leader knows
 //! register S WORKDIR …               as in the state scripts
 //! report S UPTO [SEQ!reason …] · resend S FROM · pong S · total S SEQ LIST
-//! administer C COMMAND…              of the life of agents, in the state scripts
-//! farewell S                         its agent leaves
-//! commit                             what was proposed becomes one entry
-//! unknown                            what was proposed has no known outcome
-//! full                               what was proposed found no room in the queue
+//! administer C COMMAND…              an agent lifecycle command of the state scripts
+//! farewell S                         the agent unregisters
+//! commit                             commits and applies all proposals
+//! unknown                            fails all proposals with an unknown outcome
+//! full                               fails all proposals with a full queue
 //! barrier passed|failed · tick SECONDS [noquorum]
 //! settings [timeout=SECONDS] [interval=SECONDS] [limit=PERCENT] [rate=N/SECONDS]
-//!          [look=SECONDS] [old=SECONDS] [many=N]      first line of a script
+//!     [look=SECONDS] [old=SECONDS] [many=N]      must be the first line
 //! status S FRAMEWORK TASK STATE [uuid=N] [latest=STATE] · exited S FRAMEWORK EXECUTOR STATUS
-//! words S FRAMEWORK EXECUTOR TEXT
-//! offers                             what is outstanding
+//! words S FRAMEWORK EXECUTOR TEXT    an executor's message to its framework
+//! offers                             lists the outstanding offers
 //! ```
-//! Those of schedulers are in `leader/asks.rs`. After each line the inbox counts as drained.
+//!
+//! Scheduler calls are in `scheduler_calls.rs`. The inbox counts as drained after each line.
 
 mod scheduler_calls;
 
@@ -272,7 +272,7 @@ impl Play {
     }
 }
 
-/// An operator's command about an agent.
+/// Parses an operator's command on an agent.
 fn administer(text: &str, line: &Line<'_>) -> Event {
     let command = text.splitn(3, ' ').nth(2).unwrap();
     let Command { principal, source, kind, .. } = super::lines::command(command);
@@ -282,7 +282,7 @@ fn administer(text: &str, line: &Line<'_>) -> Event {
     Event::AdministrationArrived { call_id, administration }
 }
 
-/// What an agent says of tasks, read as a command of the state scripts.
+/// Parses an agent's task updates, using the state scripts' notation.
 fn updates(line: &Line<'_>) -> (Vec<StatusUpdate>, Vec<ExecutorExit>) {
     let named = line.named.iter().map(|(name, value)| format!("{name}={value}"));
     let words = line.words[2..].iter().map(|word| (*word).to_owned());
@@ -314,7 +314,7 @@ fn settings(timeout: Option<u64>, interval: Option<u64>) -> Settings {
     }
 }
 
-/// `look=SECONDS old=SECONDS many=N`
+/// Parses the agent garbage collection settings: `look=SECONDS old=SECONDS many=N`.
 fn forgetting(line: &Line<'_>) -> Forgetting {
     let seconds = |name, other| Duration::from_secs(line.number(name, other));
     Forgetting {
@@ -324,7 +324,7 @@ fn forgetting(line: &Line<'_>) -> Forgetting {
     }
 }
 
-/// `limit=PERCENT rate=N/SECONDS`
+/// Parses the agent removal limits: `limit=PERCENT rate=N/SECONDS`.
 fn removal(line: &Line<'_>) -> Removal {
     let rate = line.named.get("rate").map(|text| {
         let (count, per) = text.split_once('/').unwrap();
@@ -347,7 +347,7 @@ fn transact(text: &str, line: &Line<'_>) -> Event {
     Event::CallArrived { call_id, request: Box::new(Request::Transact(transaction)) }
 }
 
-/// `rule C quota …` and `rule C weigh …`, as in the state scripts.
+/// Parses `rule C quota …` or `rule C weigh …`, using the state scripts' notation.
 fn ruling(text: &str, line: &Line<'_>) -> Event {
     let rule = super::lines::rule(text.splitn(3, ' ').nth(2).unwrap());
     let source = SourceAddr("script".into());

@@ -1,12 +1,14 @@
-//! Lines of schedulers in scripts of the leader. `A` is the ticket of the call, `X` the stream:
+//! Parses scheduler calls in the leader's scripts. `A` is the request id, `F` the framework and `X`
+//! the stream.
 //!
 //! ```text
-//! subscribe A X NAME …                     as in the state scripts, behind `subscribe`
-//! ended X                                  the stream ends by itself
+//! subscribe A X NAME …                     the rest is as in the state scripts
+//! ended X                                  the scheduler closes the stream
 //! teardown A F X
 //! accept A F X OFFER,… [refuse=SECONDS] | STEP | STEP …    steps as in the state scripts
 //! decline A F X OFFER,… [refuse=SECONDS]
-//! leave A F X OFFER,… [refuse=SECONDS] · stay A F X OFFER,… [refuse=SECONDS]   to inverse offers
+//! leave A F X OFFER,… [refuse=SECONDS]     accepts inverse offers
+//! stay A F X OFFER,… [refuse=SECONDS]      declines inverse offers
 //! revive A F X [ROLE,…] · suppress A F X [ROLE,…]
 //! kill A F X TASK [agent=AGENT] [grace=SECONDS]
 //! shutdown A F X AGENT EXECUTOR · message A F X AGENT EXECUTOR TEXT
@@ -14,7 +16,8 @@
 //! reconcile A F X [TASK[@AGENT] …] · operations A F X [OWNID[@AGENT] …]
 //! update A F X NAME …
 //! ```
-//! An offer is written as what stands behind `-O` in its id: `2-1`. `-` is no stream.
+//!
+//! An offer is written as the part of its id after `-O`, such as `2-1`. `-` means no stream.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,13 +34,13 @@ use master::state::command::{CommandKind, SourceAddr, Subscription};
 
 use crate::lines::{Line, command};
 
-/// The event of a scheduler's line.
+/// Parses a scheduler call into an event. Returns `None` for any other line.
 pub(super) fn event(text: &str, line: &Line<'_>) -> Option<Event> {
     let verb = line.words[0];
     if verb == "ended" {
         return Some(Event::StreamEnded { stream_id: stream(line.words[1]).unwrap() });
     }
-    // Tickets of other lines begin with other letters.
+    // Only the request ids of scheduler calls start with `a`.
     let ask_id = AskId(line.words.get(1)?.strip_prefix('a')?.parse().ok()?);
     let source = SourceAddr("script".into());
     if verb == "subscribe" {
@@ -65,7 +68,7 @@ fn stream(text: &str) -> Option<StreamId> {
     (text != "-").then(|| StreamId::parse(text).unwrap())
 }
 
-/// The subscription behind the first words of a line.
+/// Parses the subscription after the first `skipped` words of a line.
 fn subscription(
     text: &str,
     line: &Line<'_>,
@@ -160,7 +163,7 @@ fn offers(text: &str) -> Vec<OfferId> {
     ids.map(|id| OfferId::parse(format!("c-O{id}")).unwrap()).collect()
 }
 
-/// The steps behind the first bar, read as those of a command.
+/// Parses the steps after the first `|`, using the state scripts' notation.
 fn steps(text: &str) -> Vec<Step> {
     let Some((_, steps)) = text.split_once(" | ") else { return Vec::new() };
     match command(&format!("accept 0-0 f a r cpus:1 | {steps}")).kind {

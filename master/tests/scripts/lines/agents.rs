@@ -1,10 +1,10 @@
-//! Lines of scripts about the life of agents:
+//! Parses agent lifecycle commands.
 //!
 //! ```text
-//! depart AGENT@SECONDS …      away, and unreachable at that cluster time
+//! depart AGENT@SECONDS …      marks agents away, with their deadlines in cluster time
 //! return AGENT epoch=N
 //! mark-unreachable AGENT epoch=N since=SECONDS deadline=SECONDS
-//! forget AGENT@SECONDS …      absent since that wall time
+//! forget AGENT@SECONDS …      collects agents that are absent since that wall time
 //! unregister AGENT · mark-gone AGENT · deactivate AGENT · reactivate AGENT
 //! drain AGENT [grace=SECONDS] [then=gone] · complete-drain AGENT
 //! bind-agent AGENT PRINCIPAL · set-agent-principal AGENT [PRINCIPAL]
@@ -20,7 +20,7 @@ use master::state::command::CommandKind;
 
 use super::Line;
 
-/// The command of a line about the life of agents.
+/// Parses an agent lifecycle command. Returns `None` for any other line.
 pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
     let agent_id = || AgentId::parse(line.words[1]).unwrap();
     let at = |name| second(line.number(name, 0));

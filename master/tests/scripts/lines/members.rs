@@ -1,9 +1,9 @@
-//! Lines of scripts about changes of the members:
+//! Parses membership change commands.
 //!
 //! ```text
 //! server add ID PEER · server promote ID · server remove ID · server replace OLD NEW PEER
 //! server transfer [ID] · server done NUMBER · server silent NUMBER ID
-//! servers                    the changes on record
+//! servers                    lists the recorded changes
 //! ```
 
 use resources::cluster::members::{MemberChange, MembershipError};

@@ -1,10 +1,11 @@
-//! Lines of scripts: words, and what stands behind `name=`. From them commands are made:
+//! Parses script lines into commands. A line consists of positional words and `name=value`
+//! arguments.
 //!
 //! ```text
 //! form CLUSTER                       office MASTER ADDRESS TERM
 //! register WORKDIR declares=LIST [boot=N] [id=AGENT] [host=NAME] [applied=SEQ] [holds=LIST]
-//!          [settled=SEQ:OP[!reason],…] [fence=CLUSTER/INCARNATION/TERM]
-//!          [tasks=FRAMEWORK/TASK:STATE,…] [executors=FRAMEWORK/EXECUTOR,…]
+//!     [settled=SEQ:OP[!reason],…] [fence=CLUSTER/INCARNATION/TERM]
+//!     [tasks=FRAMEWORK/TASK:STATE,…] [executors=FRAMEWORK/EXECUTOR,…]
 //! reserve|unreserve|create|destroy AGENT OP LIST [from=LIST]
 //! grow|shrink AGENT OP VOLUME by=AMOUNT
 //! transact TX AGENT VERB LIST [by=…] | AGENT VERB LIST …
@@ -16,13 +17,18 @@
 //! empty AGENT OP ROLE/VOLUME until=SECONDS
 //! quota ROLE [guarantee=LIST] [limit=LIST] | ROLE … [force=yes] [prior=without|with]
 //! weigh ROLE:WEIGHT … · guard ROLE · unguard ROLE
-//! maintain [MACHINE … from=NANOS [for=NANOS] | MACHINE … from=NANOS …] · down MACHINE … · up
-//! MACHINE …
+//! maintain [MACHINE … from=NANOS [for=NANOS] | MACHINE … from=NANOS …]
+//! down MACHINE … · up MACHINE …
 //! ```
-//! Those of the life of agents are in `agents.rs`, those of frameworks and tasks in
-//! `schedulers.rs`.
 //!
-//! Any of them with `as=PRINCIPAL`, `key=KEY`, `if=AGENT:VERSION,…`. `_` in a reason is a blank.
+//! Every command accepts `as=PRINCIPAL`, `key=KEY` and `if=AGENT:VERSION,…`. In a reason, `_` means
+//! a space.
+//!
+//! - `notation.rs`: the resource notation of LIST
+//! - `agents.rs`: agent lifecycle commands
+//! - `schedulers.rs`: framework and task commands
+//! - `ownership.rs`: lease and purge commands
+//! - `members.rs`: membership changes
 
 mod agents;
 pub(crate) mod members;
@@ -57,7 +63,7 @@ use master::state::reservations::safeguards::Care;
 
 use self::notation::{amount, list};
 
-/// A line in parts: its words, and what stands behind `name=`.
+/// A line split into positional words and `name=value` arguments.
 pub(crate) struct Line<'a> {
     pub(crate) words: Vec<&'a str>,
     pub(crate) named: BTreeMap<&'a str, &'a str>,
@@ -92,7 +98,7 @@ fn is_name(text: &str) -> bool {
     text.chars().all(|c| c.is_ascii_lowercase())
 }
 
-/// The command of a line.
+/// Parses a line into a command.
 pub(crate) fn command(text: &str) -> Command {
     let line = Line::new(text);
     Command {
@@ -125,7 +131,7 @@ fn transaction(text: &str) -> CommandKind {
     CommandKind::Transact { transaction_id, members: members.collect() }
 }
 
-/// Machines as scripts write them: `HOST`, or an address.
+/// Parses machines, each a hostname or an IPv4 address.
 fn machines(words: &[&str]) -> Vec<MachineId> {
     let machine = |word: &&str| match word.parse::<std::net::Ipv4Addr>() {
         Ok(_) => MachineId::parse(None, Some(word)).unwrap(),
@@ -147,7 +153,7 @@ fn windows(text: &str) -> Vec<Window> {
     parts.map(window).collect()
 }
 
-/// The rule of a line that begins with `quota`, `weigh`, `maintain`, `down` or `up`.
+/// Parses a `quota`, `weigh`, `guard`, `unguard`, `maintain`, `down` or `up` line.
 pub(crate) fn rule(text: &str) -> Rule {
     let line = Line::new(text);
     match line.words[0] {
@@ -184,7 +190,7 @@ pub(crate) fn rule(text: &str) -> Rule {
     Rule::Quota(QuotaUpdate { configs: configs.collect(), force, prior })
 }
 
-/// `AGENT VERB LIST … | AGENT VERB LIST …` behind the first words.
+/// Parses `AGENT VERB LIST … | AGENT VERB LIST …` after the first `skipped` words.
 pub(crate) fn members(text: &str, skipped: usize) -> Vec<(AgentId, Operation)> {
     let members = text.split(" | ").zip(0..).map(|(member, at)| {
         let line = Line::new(member);
@@ -232,7 +238,7 @@ fn kind(line: &Line<'_>) -> CommandKind {
                 "unprotect" => Care::Unprotect,
                 "restore" => Care::Restore,
                 "trash" => Care::Trash { grace: Duration::from_secs(line.number("for", 0)) },
-                other => panic!("no such care: {other}"),
+                other => panic!("no such safeguard action: {other}"),
             },
             volumes: list(word(3)),
         },
@@ -257,7 +263,7 @@ fn kind(line: &Line<'_>) -> CommandKind {
     }
 }
 
-/// What an agent told: `applied=SEQ holds=LIST`.
+/// Parses a reported disk state: `applied=SEQ holds=LIST`.
 fn held(line: &Line<'_>) -> Held {
     let holds: Resources = list(line.text("holds")).into_iter().collect();
     Held { applied_seq: Seq(line.number("applied", 0)), digest: holds.digest() }
@@ -272,7 +278,7 @@ fn choices(line: &Line<'_>, word: &str) -> Vec<Choice> {
     list(line.text(word)).into_iter().map(choice).collect()
 }
 
-/// The operation of a verb on resources.
+/// Builds an operation from its verb and resource list.
 pub(crate) fn operation(verb: &str, resources: &str, line: &Line<'_>) -> Operation {
     let mut resources = list(if resources == "nothing" { "" } else { resources });
     match verb {
@@ -297,7 +303,7 @@ pub(crate) fn failure(word: &str) -> (Seq, String) {
     (Seq(seq.parse().unwrap()), reason.replace('_', " "))
 }
 
-/// A registration as a script writes it.
+/// Parses a registration.
 pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
     let declares = list(line.named["declares"]);
     let holds: Resources = match line.named.get("holds") {

@@ -1,7 +1,11 @@
-//! Short texts for resources: `cpus:4`, `disk:64@ads~ops` (dynamically reserved for `ads` by
-//! `ops`), `disk:64@=eng@eng/web` (static, then refined), `cpus:1@ads^x=1` (with a label),
-//! `disk:64@ads#v1` (a volume, `#v1&` a shared one, `#v1:path` at another path),
-//! `disk:64%mount:/m1` (a source). Several are separated by `;`.
+//! Parses the scripts' short notation for resources, which are separated by `;`.
+//!
+//! - `cpus:4`: unreserved
+//! - `disk:64@ads~ops`: dynamically reserved for `ads` by `ops`
+//! - `disk:64@=eng@eng/web`: statically reserved, then refined
+//! - `cpus:1@ads^x=1`: with a label
+//! - `disk:64@ads#v1`: a volume; `#v1&` is shared, and `#v1:path` sets the container path
+//! - `disk:64%mount:/m1`: with a disk source
 
 use resources::resource::value::{Range, Ranges, Scalar, Value};
 use resources::resource::{
@@ -64,7 +68,7 @@ fn value(text: &str) -> Value {
     }
 }
 
-/// A decimal number with up to three decimals.
+/// Parses a number with up to three decimal places.
 pub(crate) fn amount(text: &str) -> Scalar {
     let (whole, decimals) = cut(text, '.');
     let decimals = format!("{:0<3}", decimals.unwrap_or_default());

@@ -1,9 +1,9 @@
-//! Lines of scripts about leases and purges:
+//! Parses lease and purge commands.
 //!
 //! ```text
 //! renew AGENT LIST · reclaim AGENT NAME
 //! purge role ROLE · purge framework FRAMEWORK · purge label KEY[:VALUE] … · cancel NUMBER
-//! terms AGENT                makers, leases and claims, and whether something is due
+//! terms AGENT                lists owners, leases and claims, and whether a step is due
 //! ```
 
 use resources::resource::Label;

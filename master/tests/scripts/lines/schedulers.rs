@@ -1,4 +1,4 @@
-//! Lines of scripts about frameworks and tasks:
+//! Parses framework and task commands.
 //!
 //! ```text
 //! subscribe NAME [id=FRAMEWORK] [roles=ROLE,…] [suppressed=ROLE,…] [user=USER] [says=TEXT]
@@ -82,7 +82,7 @@ fn subscription(name: &str, line: &Line<'_>) -> Box<Subscription> {
     Box::new(Subscription { info, suppressed, constraints: Opaque::default() })
 }
 
-/// The command of a line about frameworks and tasks.
+/// Parses a framework or task command. Returns `None` for any other line.
 pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
     let word = |at: usize| line.words[at];
     let uuid = || line.named.get("uuid").map(|text| uuid(text));
@@ -147,7 +147,7 @@ fn at_epoch(word: &str) -> (FrameworkId, u64) {
     (framework_id(id), epoch.parse().unwrap())
 }
 
-/// Hexadecimal digits, of which the leading zeros may be left out.
+/// Parses a UUID from hexadecimal digits. Leading zeros may be omitted.
 fn uuid(text: &str) -> UpdateId {
     UpdateId(u128::from_str_radix(text, 16).unwrap().to_be_bytes())
 }
@@ -179,7 +179,7 @@ fn status(line: &Line<'_>, uuid: Option<UpdateId>) -> StatusUpdate {
     }
 }
 
-/// `accept NAME FRAMEWORK AGENT ROLE LIST | STEP | STEP …`.
+/// Parses `accept NAME FRAMEWORK AGENT ROLE LIST | STEP | STEP …`.
 pub(crate) fn accept(text: &str) -> CommandKind {
     let mut parts = text.split(" | ");
     let head = Line::new(parts.next().unwrap());
@@ -236,8 +236,8 @@ fn task(id: &str, resources: &str, line: &Line<'_>) -> TaskInfo {
     }
 }
 
-/// `EXECUTOR/LIST`; a volume's role cannot have a slash here. The one named `default` has that
-/// type, and all others are custom.
+/// Parses `EXECUTOR/LIST`. The executor named `default` has the type DEFAULT; all others are
+/// custom.
 fn executor(text: &str) -> ExecutorInfo {
     let (id, resources) = text.split_once('/').unwrap();
     ExecutorInfo {
@@ -247,7 +247,7 @@ fn executor(text: &str) -> ExecutorInfo {
     }
 }
 
-/// `FRAMEWORK/TASK:STATE,…`.
+/// Parses `FRAMEWORK/TASK:STATE,…`.
 pub(crate) fn task_reports(text: &str) -> Vec<TaskReport> {
     let parts = text.split(',').filter(|part| !part.is_empty());
     let parts = parts.map(|part| {
@@ -262,7 +262,7 @@ pub(crate) fn task_reports(text: &str) -> Vec<TaskReport> {
     parts.collect()
 }
 
-/// `FRAMEWORK/EXECUTOR,…`.
+/// Parses `FRAMEWORK/EXECUTOR,…`.
 pub(crate) fn executor_names(text: &str) -> Vec<ExecutorName> {
     let parts = text.split(',').filter(|part| !part.is_empty());
     parts.map(|part| part.split_once('/').map(|(fw, id)| executor_name(fw, id)).unwrap()).collect()

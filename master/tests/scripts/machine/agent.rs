@@ -1,5 +1,5 @@
-//! An agent of the naive model: its orders in a list, folded from the beginning whenever
-//! something is asked. Next: `naive.rs`.
+//! The reference model of one agent: a list of orders that is folded from the start for every
+//! query.
 
 use master::state::OperationState;
 
@@ -10,32 +10,32 @@ pub(super) struct Order {
     pub(super) id: String,
     pub(super) ask: Ask,
     pub(super) transaction: Option<String>,
-    /// On the agent.
+    /// Whether the order succeeded on the agent. `None` until it is executed.
     pub(super) outcome: Option<bool>,
-    /// On record.
+    /// The state that the master should have recorded.
     pub(super) state: OperationState,
-    /// Of a launch: where its task stands.
+    /// The stage of the task, for a launch.
     pub(super) task: TaskStage,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TaskStage {
     Live,
-    /// Ended, and that is not acknowledged.
+    /// Terminal but not acknowledged.
     Ended,
     Forgotten,
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct AgentModel {
-    /// Of its id and its work directory.
+    /// The number in the agent's id and work directory.
     pub(super) number: usize,
     pub(super) orders: Vec<Order>,
     pub(super) confirmed: usize,
     pub(super) boots: u64,
-    /// Whether it is there for those who ask something of it.
+    /// Whether the agent accepts operations.
     pub(super) is_counted: bool,
-    /// What the agent has.
+    /// The resources on the agent's disk.
     pub(super) held: Amounts,
 }
 
@@ -45,7 +45,7 @@ impl AgentModel {
         Self { number, orders: Vec::new(), confirmed: 0, boots: 1, is_counted: true, held }
     }
 
-    /// Its end: what was on its way is gone with it, and so are its tasks.
+    /// Marks the agent gone, which ends its pending orders and its tasks.
     pub(super) fn given_up(mut self) -> Self {
         for order in &mut self.orders {
             order.task = TaskStage::Forgotten;
@@ -56,7 +56,7 @@ impl AgentModel {
         self
     }
 
-    /// What is reserved there, volumes included.
+    /// Returns the reserved resources, including volumes.
     pub(super) fn reserved(&self) -> Amounts {
         let all = self.total().into_iter();
         all.filter(|((_, role, _), _)| !role.is_empty()).collect()
@@ -66,12 +66,12 @@ impl AgentModel {
         self.orders.iter().take_while(|order| order.outcome.is_some()).count()
     }
 
-    /// Everything that has not failed, from the beginning.
+    /// Folds all orders that have not failed.
     pub(super) fn total(&self) -> Amounts {
         self.folded(self.orders.len())
     }
 
-    /// What tasks use.
+    /// Returns the resources that tasks use.
     pub(super) fn used(&self) -> Amounts {
         let mut used = Amounts::new();
         for (_, order) in self.tasks().filter(|(_, order)| order.task == TaskStage::Live) {
@@ -82,7 +82,7 @@ impl AgentModel {
         used
     }
 
-    /// What nobody uses.
+    /// Returns the unused resources.
     pub(super) fn free(&self) -> Amounts {
         let mut free = self.total();
         for (key, amount) in self.used() {
@@ -93,7 +93,7 @@ impl AgentModel {
         free
     }
 
-    /// Launches whose tasks are not forgotten, and their numbers.
+    /// Returns the launches of live and unacknowledged tasks, with their sequence numbers.
     pub(super) fn tasks(&self) -> impl Iterator<Item = (u64, &Order)> {
         let numbered = (1..).zip(&self.orders);
         numbered.filter(|(_, order)| {
@@ -101,7 +101,7 @@ impl AgentModel {
         })
     }
 
-    /// Tasks that run there, by the place of their orders.
+    /// Returns the indexes of the orders whose tasks are running.
     pub(super) fn running(&self) -> Vec<usize> {
         let running = self.orders.iter().enumerate().filter(|(_, order)| {
             matches!(order.ask, Ask::Launch { .. })
@@ -126,7 +126,7 @@ impl AgentModel {
         order.outcome = Some(done);
     }
 
-    /// Tasks of an agent that left in order are over, those of another are kept for its return.
+    /// Makes the agent absent. A graceful shutdown ends its tasks; an unreachable agent keeps them.
     pub(super) fn leave(&mut self, in_order: bool) {
         if in_order && self.is_counted {
             self.orders.iter_mut().for_each(|order| order.task = TaskStage::Forgotten);
@@ -140,7 +140,7 @@ impl AgentModel {
             order.state = if is_done { OperationState::Finished } else { OperationState::Failed };
         }
         self.confirmed = self.confirmed.max(upto);
-        // Whatever needed something that failed fails too.
+        // An order that depended on a failed one fails too.
         for at in self.confirmed..self.orders.len() {
             let mut before = self.folded(at);
             if self.orders[at].state == OperationState::Pending

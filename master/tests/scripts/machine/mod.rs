@@ -1,9 +1,11 @@
-//! The state against a naive model of the whole: two agents that carry out their orders late, out
-//! of step with each other and with failing CREATEs, that are unreachable or leave and come back,
-//! or are given up and replaced, calls and transactions with and without keys, a framework whose
-//! tasks come and go. The model knows amounts in a map and nothing of conversions, folds or
-//! persistent maps; after every step totals, volumes, operations, transactions, tasks and what
-//! they use have to be the same.
+//! State-machine property test of the state against a reference model. Two agents execute orders
+//! late, fail some CREATEs, become unreachable, unregister, return and are replaced, while
+//! operators send calls and transactions, with and without keys, and a framework runs tasks. After
+//! every step, totals, volumes, operations, transactions, tasks and usage must match the model.
+//!
+//! - `naive.rs`: the reference model and its transitions
+//! - `agent.rs`: the model of one agent
+//! - `requests.rs`: operations on a plain map of amounts
 
 mod agent;
 mod naive;
@@ -30,7 +32,7 @@ use super::lines::notation::list;
 use super::lines::schedulers::framework_id;
 use super::lines::{Line, command, registration};
 
-/// The state itself.
+/// The system under test.
 struct System {
     state: State,
     index: u64,
@@ -52,7 +54,7 @@ impl System {
         self.state.agent(&agent_id(number)).unwrap()
     }
 
-    /// An agent that was given up has ended with all it had, and its work directory with it.
+    /// Marks an agent gone and checks that its work directory can no longer register.
     fn give_up(&mut self, gone: &AgentModel) {
         let number = gone.number;
         assert_eq!(self.line(&format!("mark-gone c-S{number}")), Response::Done);
@@ -110,7 +112,7 @@ impl System {
         if is_given { Answer::Accepted(Vec::new()) } else { Answer::Rejected(0) }
     }
 
-    /// Tasks that live here and not in the model.
+    /// Returns the tasks that are live in the state but not in the model.
     fn ended(&self, model: &AgentModel) -> Vec<TaskId> {
         let live = |order: &Order| order.task == TaskStage::Live;
         let tasks = model.tasks().filter(|(_, order)| live(order));
@@ -186,7 +188,7 @@ fn agent_id(number: usize) -> AgentId {
     AgentId::parse(format!("c-S{number}")).unwrap()
 }
 
-/// The notation of an amount.
+/// Formats an amount in the scripts' resource notation.
 fn text((name, role, id): &(&str, &str, &str), amount: i64) -> String {
     let role = if role.is_empty() { String::new() } else { format!("@{role}") };
     let id = if id.is_empty() { String::new() } else { format!("#{id}") };
@@ -226,7 +228,7 @@ impl StateMachineTest for System {
                 assert_eq!(Some(&answer), model.answer.as_ref());
             }
             Step::Finish { agent, acknowledged, .. } => {
-                // The model has moved on: whatever ended there ends here.
+                // The model has already taken this step, so end the tasks that ended there.
                 let (framework_id, ended) =
                     (framework_id("c-0000"), system.ended(&model.agents[agent]));
                 let number = number(agent);
@@ -306,7 +308,7 @@ impl StateMachineTest for System {
         assert_eq!(system.state.alarms().count(), 0);
     }
 
-    /// Once every agent has done and reported everything, both sides are alike.
+    /// Checks that master and agents agree once every order is executed and reported.
     fn teardown(mut system: Self, mut model: Model) {
         for number in 0..AGENTS {
             let agent = &mut model.agents[number];

@@ -1,4 +1,4 @@
-//! The naive model of the whole. Must not use what it is a model of.
+//! The reference model of the cluster. It must not use the logic that it checks.
 
 use std::collections::BTreeMap;
 
@@ -15,30 +15,30 @@ pub(super) const DECLARED: &str = "cpus:6;disk:60";
 
 #[derive(Debug, Clone)]
 pub(super) enum Step {
-    /// A call; with several operations a transaction. The key is one of few, so that they meet.
+    /// A call or a transaction. Keys come from a small set, so that they repeat.
     Ask { asks: Vec<(usize, Ask)>, together: bool, key: Option<u8> },
-    /// A framework launches a task on what it was offered.
+    /// The framework launches a task on offered resources.
     Launch { agent: usize, ask: Ask },
-    /// One of its tasks ends, and that is acknowledged at once or not.
+    /// A task ends, and its status may be acknowledged immediately.
     Finish { agent: usize, task: usize, acknowledged: bool },
-    /// An agent carries out its next order; a CREATE fails if so.
+    /// An agent executes its next order. If `fails` is set, a CREATE fails.
     CarryOut { agent: usize, fails: bool },
-    /// It reports, or repeats a report of `ago` orders before.
+    /// An agent reports its orders, or repeats the report from `ago` orders earlier.
     Report { agent: usize, ago: u64 },
-    /// It is silent until it is unreachable, and goes on all the same; or it leaves in order.
+    /// An agent shuts down gracefully, or becomes unreachable but keeps running.
     Leave { agent: usize, in_order: bool },
-    /// It comes back on a new stream, perhaps after a restart.
+    /// An agent re-registers, possibly after a restart.
     Return { agent: usize, restarts: bool, loses_tasks: bool },
-    /// An operator gives it up; another one with an empty disk comes in its place.
+    /// An operator marks an agent gone, and one with an empty disk replaces it.
     Gone { agent: usize },
-    /// The state goes through a snapshot.
+    /// The state is encoded and decoded.
     Snapshot,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Answer {
     Accepted(Vec<String>),
-    /// Of which operation.
+    /// The position of the rejected operation.
     Rejected(usize),
     OtherBody,
 }
@@ -47,10 +47,10 @@ pub(super) enum Answer {
 pub(super) struct Model {
     pub(super) steps: u64,
     pub(super) agents: Vec<AgentModel>,
-    /// Those that were given up.
+    /// Agents that were marked gone.
     pub(super) gone: Vec<AgentModel>,
     pub(super) keys: BTreeMap<u8, (String, Answer)>,
-    /// What the last step has to be answered.
+    /// The expected response to the last step.
     pub(super) answer: Option<Answer>,
 }
 
@@ -68,7 +68,7 @@ impl ReferenceStateMachine for Model {
         let agent = || 0..AGENTS;
         let key = || prop::option::weighted(0.15, 0u8..6);
         let fitting = || prop::sample::select(model.fitting());
-        // Mostly what fits by itself; now and then anything.
+        // Prefer operations that are valid, with an occasional arbitrary one.
         let ask = || prop_oneof![5 => fitting(), 1 => (agent(), asks())];
         prop_oneof![
             6 => (ask(), key())
@@ -156,7 +156,7 @@ impl ReferenceStateMachine for Model {
 }
 
 impl Model {
-    /// What can be launched; sometimes more than is free.
+    /// Returns candidate launches, one of which may exceed the free resources.
     fn launches(&self) -> Vec<(usize, Ask)> {
         let mut launches = vec![(0, Ask::Launch { name: "cpus", role: "", id: "", amount: 5 })];
         for (number, agent) in self.agents.iter().enumerate() {
@@ -168,7 +168,7 @@ impl Model {
         launches
     }
 
-    /// What can be done on an agent as it is now.
+    /// Returns operations that are valid on the agents' current resources.
     fn fitting(&self) -> Vec<(usize, Ask)> {
         let ask = Ask::Reserve { name: "cpus", role: "web", amount: 1 };
         let mut fitting = vec![(0, ask)];
@@ -195,7 +195,7 @@ impl Model {
             asks.retain(|ask| {
                 let is_empty =
                     matches!(ask, Ask::Destroy { size: 0, .. } | Ask::Grow { size: 0, .. });
-                // A volume in use is not free, and its name is taken all the same.
+                // A volume in use is not free, but its id is still taken, so check both maps.
                 let fits = run(&mut total.clone(), ask) && run(&mut free.clone(), ask);
                 !is_empty && !ask.is_malformed() && fits
             });
@@ -211,7 +211,7 @@ impl Model {
             return if *known == body { answer.clone() } else { Answer::OtherBody };
         }
         let answer = self.decide(asks, together);
-        // Of an agent that is not there nothing is looked at.
+        // An absent agent is rejected before the operation is validated.
         let is_form = |at: usize| asks[at].1.is_malformed() && self.agents[asks[at].0].is_counted;
         let is_kept = !matches!(answer, Answer::Rejected(at) if is_form(at));
         if let Some(key) = key.filter(|_| is_kept) {

@@ -1,10 +1,11 @@
-//! What the naive model is asked, and what that does to amounts in a map. Next: `agent.rs`.
+//! The operations of the reference model and their effect on a map of amounts.
 
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-/// What an operator asks. Roles are `ads` and `web`; amounts are small, so that they meet.
+/// A requested operation. Roles are `ads` and `web`; amounts are small, so that operations
+/// conflict.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Ask {
     Reserve {
@@ -44,7 +45,7 @@ pub(super) enum Ask {
         size: i64,
         by: i64,
     },
-    /// A framework's: a task that uses this, alone on its order.
+    /// A framework's launch of one task that uses these resources.
     Launch {
         name: &'static str,
         role: &'static str,
@@ -54,7 +55,7 @@ pub(super) enum Ask {
 }
 
 impl Ask {
-    /// The line of a script, without agent and operation id.
+    /// Returns the verb and arguments of the script line, without agent and operation id.
     pub(super) fn words(&self) -> (&'static str, String) {
         match self {
             Self::Reserve { name, role, amount } => ("reserve", format!("{name}:{amount}@{role}")),
@@ -77,7 +78,7 @@ impl Ask {
             }
         }
     }
-    /// Form is judged before any key is looked at.
+    /// Returns whether the operation fails validation, whose rejections are not stored under a key.
     pub(super) fn is_malformed(&self) -> bool {
         matches!(self, Self::Shrink { size, by, .. } if by >= size)
     }
@@ -89,7 +90,7 @@ impl Ask {
 /// Amounts by name, role and volume.
 pub(super) type Amounts = BTreeMap<(&'static str, &'static str, &'static str), i64>;
 
-/// Does what is asked, or says that it cannot be done.
+/// Applies an operation. Returns `false` if it does not fit.
 pub(super) fn run(amounts: &mut Amounts, ask: &Ask) -> bool {
     let get = |amounts: &Amounts, key| amounts.get(&key).copied().unwrap_or_default();
     let shift = |amounts: &mut Amounts, from, to, amount| {
@@ -128,7 +129,7 @@ pub(super) fn run(amounts: &mut Amounts, ask: &Ask) -> bool {
                 && by < size
                 && shift(amounts, ("disk", role, id), ("disk", role, ""), by)
         }
-        // What it uses has to be there, a volume as a whole, and stays.
+        // A launch changes no amounts. Its resources must exist, and a volume must be used whole.
         Ask::Launch { name, role, id, amount } => {
             let there = get(amounts, (name, role, id));
             if id.is_empty() { there >= amount } else { there == amount }

@@ -1,7 +1,8 @@
-//! Whether an agent is there: away after a silence, unreachable when that lasts, unregistered
-//! when it said goodbye. Whatever it holds stays on record through all of it; only its tasks
-//! follow. Times are the leader's matter, which proposes; here is what it comes to. Next:
-//! `presence/tasks.rs`, `activation.rs`.
+//! Agent reachability. An agent is away after a ping timeout, unreachable if that lasts until a
+//! deadline, and unregistered after a graceful shutdown. Its reservations and volumes stay recorded
+//! throughout; only its tasks are affected (`tasks.rs`).
+//!
+//! The leader runs the timers and proposes the transitions. This module applies them.
 
 mod tasks;
 
@@ -19,40 +20,39 @@ use crate::state::{Moment, State};
 
 pub(crate) use self::tasks::GONE;
 
-/// Whether an agent is there, as far as the log knows.
+/// An agent's reachability as recorded in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Presence {
-    /// It is, or its silence is short.
+    /// The agent is connected, or has not yet been silent for a ping timeout.
     #[default]
     Here,
-    /// It has been silent for some time, and is unreachable when the time of that ends.
+    /// The agent is silent and becomes unreachable at the deadline.
     Away(Away),
-    /// Nobody waits for it: it is no capacity until it comes back. Its reservations count against
-    /// quota.
+    /// The agent does not count as capacity until it returns. Its reservations count against quota.
     Unreachable {
-        /// Wall time, for display.
+        /// Wall time at which the agent became unreachable, for display.
         since: Timestamp,
     },
-    /// It ended its tasks and left. What it holds waits for it.
+    /// The agent stopped its tasks and shut down. Its reservations and volumes are kept.
     Unregistered {
-        /// Wall time, for display.
+        /// Wall time at which the agent unregistered, for display.
         at: Timestamp,
     },
 }
 
-/// An agent's absence: a timer that names another one is void.
+/// One period of absence. A timeout that was proposed for a different period is ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Away {
-    /// Of its absences, which one.
+    /// Distinguishes this absence from the agent's earlier ones.
     pub epoch: u64,
-    /// Cluster time at which the log heard of it.
+    /// Cluster time at which the absence was logged.
     pub since: Timestamp,
-    /// Cluster time at which it is unreachable.
+    /// Cluster time at which the agent becomes unreachable.
     pub deadline: Timestamp,
 }
 
 impl Presence {
-    /// Whether the log knows of no silence.
+    /// Returns whether no absence is recorded.
     #[must_use]
     pub const fn is_here(&self) -> bool {
         match self {
@@ -60,7 +60,7 @@ impl Presence {
             Self::Away(_) | Self::Unreachable { .. } | Self::Unregistered { .. } => false,
         }
     }
-    /// Whether what it holds is part of the cluster: operations are accepted on it.
+    /// Returns whether the agent counts towards cluster capacity and may accept operations.
     #[must_use]
     pub const fn is_counted(&self) -> bool {
         match self {
@@ -68,7 +68,7 @@ impl Presence {
             Self::Unreachable { .. } | Self::Unregistered { .. } => false,
         }
     }
-    /// Its running absence.
+    /// Returns the current absence, if the agent is away.
     #[must_use]
     pub const fn away(&self) -> Option<Away> {
         match self {
@@ -76,7 +76,7 @@ impl Presence {
             Self::Here | Self::Unreachable { .. } | Self::Unregistered { .. } => None,
         }
     }
-    /// Since when it is unreachable, in wall time.
+    /// Returns when the agent became unreachable, in wall time.
     #[must_use]
     pub const fn unreachable_since(&self) -> Option<Timestamp> {
         match self {
@@ -100,7 +100,8 @@ impl fmt::Display for Presence {
 }
 
 impl Agent {
-    /// Whether what it holds is part of the cluster: it is neither unreachable nor unregistered.
+    /// Returns whether the agent counts towards cluster capacity: it is neither unreachable nor
+    /// unregistered.
     #[must_use]
     pub const fn is_counted(&self) -> bool {
         self.presence.is_counted()
@@ -108,7 +109,7 @@ impl Agent {
 }
 
 impl State {
-    /// The leader has not heard of these agents for some time.
+    /// Marks agents as away after the leader's ping timeout.
     pub(crate) fn depart(
         &mut self,
         now: Moment,
@@ -129,7 +130,7 @@ impl State {
         (Response::Done, effects)
     }
 
-    /// An agent is there although this absence of it is on record.
+    /// Ends an agent's absence, if `epoch` still names the current one.
     pub(crate) fn come_back(&mut self, agent_id: &AgentId, epoch: u64) -> (Response, Vec<Effect>) {
         let away = self.agent(agent_id).and_then(|agent| agent.presence.away());
         if away.is_none_or(|away| away.epoch != epoch) {
@@ -140,7 +141,7 @@ impl State {
         (Response::Done, vec![Effect::Change(Change::AgentReturned(agent_id.clone(), was))])
     }
 
-    /// An absence has lasted too long, if it is still the one that is meant.
+    /// Marks an agent unreachable, unless it has returned since the leader saw this absence.
     pub(crate) fn mark_unreachable(
         &mut self,
         now: Moment,
@@ -162,7 +163,7 @@ impl State {
         (Response::Done, once_per_agent(effects))
     }
 
-    /// An agent has ended its tasks and goes: it is to be waited for no longer.
+    /// Records an agent's graceful shutdown and ends its tasks.
     pub(crate) fn unregister(
         &mut self,
         now: Moment,
@@ -175,7 +176,7 @@ impl State {
         let agent = self.agent_mut(agent_id).expect("looked up above");
         agent.presence = Presence::Unregistered { at: now.wall };
         let mut effects = vec![Effect::Change(Change::AgentUnregistered(agent_id.clone()))];
-        // A launch that is still pending starts when the agent is back.
+        // A pending launch will still start when the agent returns, so its resources stay in use.
         let processes = self.processes_on(agent_id, |_| true);
         effects.extend(self.end_all_tasks(now, agent_id, &tasks::UNREGISTERED));
         effects.extend(self.stop_processes(agent_id, processes));
@@ -185,14 +186,14 @@ impl State {
         Ok((Response::Done, once_per_agent(effects)))
     }
 
-    /// Every framework that is there hears of it (spec §7.7).
+    /// Notifies every subscribed framework that an agent is lost.
     pub(crate) fn agent_lost(&self, agent_id: &AgentId) -> Vec<Effect> {
         let there = self.frameworks().filter(|framework| framework.is_subscribed());
         let tell = |id| Effect::Tell(id, Box::new(Notice::AgentLost(agent_id.clone())));
         there.map(|framework| tell(framework.id.clone())).collect()
     }
 
-    /// Frameworks hear that the agent of their operations is away. The operations stay orders.
+    /// Sends OPERATION_UNREACHABLE for an agent's pending operations, which stay pending.
     fn operations_unreachable(&self, agent_id: &AgentId) -> Vec<Effect> {
         let Some(agent) = self.agent(agent_id) else { return Vec::new() };
         let open = agent.pending.values().filter(|record| !record.is_settled());

@@ -1,5 +1,4 @@
-//! What the absence and the return of an agent mean for its tasks (spec §4.5, §7.2, §7.7). Next:
-//! `../activation.rs`.
+//! Updates tasks when their agent becomes unreachable, returns or is removed.
 
 use resources::cluster::message::Registration;
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
@@ -10,20 +9,20 @@ use crate::state::command::{Effect, Notice};
 use crate::state::frameworks::tasks::{TaskName, said_by_master};
 use crate::state::{Moment, State};
 
-/// How all tasks of an agent end at once.
+/// The terminal status given to all tasks of an agent.
 pub(crate) struct TasksEnd {
     state: TaskState,
     reason: StatusReason,
     message: &'static str,
 }
 
-/// Their agent left in order.
+/// The agent shut down gracefully.
 pub(super) const UNREGISTERED: TasksEnd = TasksEnd {
     state: TaskState::Gone,
     reason: StatusReason::AgentRemoved,
     message: "its agent has unregistered",
 };
-/// An operator has given their agent up.
+/// An operator marked the agent gone.
 pub(crate) const GONE: TasksEnd = TasksEnd {
     state: TaskState::GoneByOperator,
     reason: StatusReason::AgentRemovedByOperator,
@@ -31,8 +30,8 @@ pub(crate) const GONE: TasksEnd = TasksEnd {
 };
 
 impl State {
-    /// The tasks of an agent that is unreachable. They may run: each stays what it is and where
-    /// it is, and its framework is told.
+    /// Marks an agent's live tasks unreachable and notifies their frameworks. The tasks may still
+    /// be running, so they keep their resources.
     pub(super) fn lose_touch(&mut self, now: Moment, agent_id: &AgentId) -> Vec<Effect> {
         let mut effects = Vec::new();
         for name in self.tasks_on(agent_id) {
@@ -47,9 +46,9 @@ impl State {
         effects
     }
 
-    /// Tasks that were unreachable are again what their agent says, for frameworks that are not
-    /// partition-aware, too: TASK_LOST was not the last word. What it does not know yet is to
-    /// come with its orders.
+    /// Restores unreachable tasks to the state that their agent reports, even for frameworks that
+    /// are not partition-aware and were sent TASK_LOST. An unreported task is staging: its launch
+    /// is still pending.
     pub(crate) fn regain_touch(
         &mut self,
         now: Moment,
@@ -68,7 +67,7 @@ impl State {
             let found = reported.get(&(&name.framework_id, &name.task_id)).copied();
             let found = found.unwrap_or(TaskState::Staging);
             if found.is_terminal() {
-                // Its agent says how, and is to hear that the framework knows.
+                // The agent will send the terminal update itself and needs it acknowledged.
                 effects.extend(self.report_task(&name, |task| task.state = found));
                 continue;
             }
@@ -78,7 +77,7 @@ impl State {
         effects
     }
 
-    /// Moves a task by the masters' own judgement, and tells its framework.
+    /// Sets a task's state with a master-generated status and notifies its framework.
     fn say_of_task(
         &mut self,
         name: &TaskName,
@@ -119,7 +118,7 @@ impl State {
         effects
     }
 
-    /// The end of everything that runs on an agent.
+    /// Ends all tasks and removes all executors of an agent.
     pub(crate) fn end_all_tasks(
         &mut self,
         now: Moment,

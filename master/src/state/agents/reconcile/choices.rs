@@ -1,17 +1,15 @@
-//! What an operator chooses for each object that an agent holds otherwise than the log says. The
-//! books follow the agent's disk, never the other way round: no choice removes anything there.
-//! Next: `incarnation.rs`.
+//! Applies an operator's choice for each object that differs between an agent and the log. The log
+//! is changed to match the disk; no choice deletes anything on the agent.
 //!
-//! | object | choice | comes to |
+//! | object | choice | result |
 //! |---|---|---|
-//! | foreign: it holds it, the log does not know it | adopt | the log knows it |
-//! | missing: the log knows it, it does not hold it | forget | the log knows it no longer |
-//! | missing | recreate | the same, then ordinary orders make it again; remaining files are kept |
+//! | foreign: only on the agent | adopt | added to the log |
+//! | missing: only in the log | forget | removed from the log |
+//! | missing | recreate | removed, then created by ordinary orders; existing files are kept |
 //!
-//! When nothing differs any longer the agent is registered, and counts its orders from the
-//! later of both ends; orders that it had under a number before that have failed. Where more
-//! differs than a record holds, the agent is asked for its total again, and the operator for the
-//! next choices.
+//! Once nothing differs, the agent is in sync and continues from the higher of its own and the
+//! log's sequence number. Pending orders up to that number fail. If the differences did not all fit
+//! in one record, the agent sends its total again and the operator makes another round of choices.
 
 use std::fmt;
 use std::sync::Arc;
@@ -34,15 +32,14 @@ use crate::state::frameworks::tasks::once_per_agent;
 use crate::state::operations::{OperationRecord, OperationState, Stamp};
 use crate::state::{Moment, State};
 
-/// What becomes of one object.
+/// An operator's resolution of one differing object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Choice {
-    /// The log takes over what the agent holds.
+    /// Add a foreign object to the log.
     Adopt(Resource),
-    /// The log gives up what the agent does not hold.
+    /// Remove a missing object from the log.
     Forget(Resource),
-    /// The agent creates again what it does not hold. A volume keeps the files that are still in
-    /// its directory.
+    /// Create a missing object again. A volume keeps the files that are still in its directory.
     Recreate(Resource),
 }
 
@@ -56,37 +53,37 @@ impl fmt::Display for Choice {
     }
 }
 
-/// Why choices are not taken.
+/// The reason that a reconciliation is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum ReconcileRefusal {
     /// Nothing differs.
-    #[error("it holds what the log says")]
+    #[error("its resources already match the log")]
     InStep,
-    /// The agent has not told its total since it differs.
-    #[error("it has not told yet what it holds")]
+    /// The agent has not sent its total since the difference was detected.
+    #[error("it has not reported its resources yet")]
     Untold,
-    /// It holds something else than the caller saw.
-    #[error("what it holds differs otherwise by now: {found}")]
+    /// The agent's disk state is no longer the one that the caller saw.
+    #[error("its resources have changed and are now {found}")]
     Moved {
-        /// What it holds.
+        /// The current disk state.
         found: Held,
     },
-    /// Objects without a choice.
+    /// Some differing objects have no choice.
     #[error("no choice for {}", list(objects))]
     Unchosen {
-        /// The objects.
+        /// The objects that need a choice.
         objects: Vec<Resource>,
     },
-    /// Choices for what does not differ, or not in this way.
-    #[error("nothing to choose for {}", list(objects))]
+    /// Some choices do not match a recorded difference.
+    #[error("no matching difference for {}", list(objects))]
     Unasked {
-        /// The objects.
+        /// The objects of those choices.
         objects: Vec<Resource>,
     },
-    /// Tasks that go on use what is to be forgotten.
+    /// Live tasks use objects that would be removed.
     #[error("tasks use {}", list(objects))]
     InUse {
-        /// What is used and would not be there.
+        /// The resources in use.
         objects: Vec<Resource>,
     },
 }
@@ -94,9 +91,11 @@ pub enum ReconcileRefusal {
 impl ReconcileRefusal {
     pub(crate) const fn hint(&self) -> &'static str {
         match self {
-            Self::InStep => "Nothing is to be done",
-            Self::Untold => "Wait until the agent is connected, then look at it again",
-            Self::Moved { .. } | Self::Unasked { .. } => "Look at the agent again, and choose anew",
+            Self::InStep => "No action is needed",
+            Self::Untold => "Wait until the agent is connected, then inspect it again",
+            Self::Moved { .. } | Self::Unasked { .. } => {
+                "Inspect the agent again and redo the choices"
+            }
             Self::Unchosen { .. } => {
                 "Choose for each object, or keep every volume and reservation with --keep"
             }
@@ -106,7 +105,8 @@ impl ReconcileRefusal {
 }
 
 impl State {
-    /// Makes the books of an agent those of its disk, as an operator chose. All or nothing.
+    /// Changes an agent's record to match its disk, according to the operator's choices. Works on a
+    /// copy of the state, so that a rejection changes nothing.
     pub(crate) fn reconcile(
         &mut self,
         now: Moment,
@@ -120,10 +120,10 @@ impl State {
         Ok((Response::Done, effects))
     }
 
-    /// Whether choices would be taken. Writes nothing.
+    /// Checks a reconciliation without applying it.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// Returns the rejection that `apply` would return now.
     pub fn try_reconcile(
         &self,
         agent_id: &AgentId,
@@ -168,14 +168,14 @@ impl State {
         Ok(once_per_agent(effects))
     }
 
-    /// The orders that make something again: reserved where it is not, and a volume on it.
+    /// Issues the orders that recreate an object: RESERVE if needed, then CREATE for a volume.
     fn recreate(
         &mut self,
         stamp: &Stamp<'_>,
         agent_id: &AgentId,
         object: &Resource,
     ) -> Result<Vec<Arc<OperationRecord>>, Rejection> {
-        let agent = self.agents.get_mut(agent_id).expect("the caller has it");
+        let agent = self.agents.get_mut(agent_id).expect("the caller looked up the agent");
         let agent = Arc::make_mut(agent);
         let is_volume = object.is_persistent_volume();
         let plain = if is_volume { object.to_plain_disk() } else { object.clone() };
@@ -196,7 +196,7 @@ impl State {
     }
 }
 
-/// Choices by their kind.
+/// Choices grouped by kind.
 #[derive(Default)]
 struct Chosen {
     adopted: Resources,
@@ -217,14 +217,14 @@ impl Chosen {
         chosen
     }
 
-    /// What the log gives up, whether it is made again or not.
+    /// Returns the objects to remove from the log, including those that are then recreated.
     fn given_up(&self) -> Resources {
         let mut given_up = self.forgotten.clone();
         self.recreated.iter().for_each(|object| given_up.add(object));
         given_up
     }
 
-    /// Whether there is exactly one choice for each object on record.
+    /// Checks that each recorded difference has exactly one choice.
     fn check(&self, status: &AgentStatus, seen: Held) -> Result<(), ReconcileRefusal> {
         if *status == AgentStatus::Registered {
             return Err(ReconcileRefusal::InStep);
@@ -253,11 +253,12 @@ impl Chosen {
 }
 
 impl Agent {
-    /// Follows what the agent holds. Gives the operations that ended by it.
+    /// Applies the choices to the confirmed resources. Returns the operations that this settles.
     fn take_over(&mut self, chosen: &Chosen, held: Held) -> Vec<Arc<OperationRecord>> {
         let mut confirmed = self.confirmed();
         confirmed.subtract_all(&chosen.given_up());
         confirmed.add_all(&chosen.adopted);
+        // The recorded lists were truncated. Clear them, so that the next round starts.
         if confirmed.digest() != held.digest {
             self.status = self.status.with(None);
             return self.refold(confirmed, &[]);
@@ -272,8 +273,8 @@ impl Agent {
         settled
     }
 
-    /// Orders up to `upto` have no outcome that anybody knows: what they came to is part of what
-    /// the agent holds.
+    /// Fails the pending orders through `upto`. Their outcome is unknown, and any effect that they
+    /// had is already part of the adopted resources.
     fn fail_upto(&mut self, upto: Seq) -> Vec<Arc<OperationRecord>> {
         let mut failed = Vec::new();
         while let Some((seq, record)) = self.pending.first().filter(|(seq, _)| **seq <= upto) {
@@ -287,7 +288,7 @@ impl Agent {
         failed
     }
 
-    /// What tasks and executors use and the total does not hold.
+    /// Returns the used resources that the total does not contain.
     fn used_and_not_there(&self) -> Vec<Resource> {
         let entries = self.used.entries().filter(|(used, count)| {
             let count = if used.shared { 1 } else { *count };
@@ -297,8 +298,8 @@ impl Agent {
         entries.map(|(used, _)| used.clone()).collect()
     }
 
-    /// One more order, under a name made of its number. Who may, and what it looks like, was
-    /// settled when the object was made first.
+    /// Issues an order for a recreated object, with an id derived from its sequence number.
+    /// Authorization and validation are skipped: the object passed them when it was first created.
     fn give_again(
         &mut self,
         stamp: &Stamp<'_>,
@@ -320,7 +321,7 @@ impl Agent {
     }
 }
 
-/// The operation that reserves a resource as it stands, out of what an agent declares.
+/// Builds the RESERVE that produces `resource` from the agent's declared resources.
 fn reserve(resource: Resource) -> Operation {
     let is_static = |of: &&Reservation| of.kind == ReservationKind::Static;
     let fixed: Stack = resource.reservations.iter().filter(is_static).cloned().collect();

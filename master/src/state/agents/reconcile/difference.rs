@@ -1,5 +1,4 @@
-//! How an agent's disk differs from the log, object by object: what of it is on record, and how
-//! that is found when the agent tells its total. Next: `choices.rs`.
+//! Computes and records the objects that differ between an agent's reported total and the log.
 
 use std::fmt;
 
@@ -14,12 +13,12 @@ use crate::state::command::rejection::{Rejection, list};
 use crate::state::command::{Effect, Response, level, limits};
 use crate::state::{Moment, State};
 
-/// What an agent held at some time.
+/// Identifies the state of an agent's disk at one point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
-    /// Its last order by then.
+    /// The last order that the agent had executed.
     pub applied_seq: Seq,
-    /// `Resources::digest` of its total.
+    /// `Resources::digest` of the agent's total.
     pub digest: u128,
 }
 
@@ -29,19 +28,19 @@ impl fmt::Display for Held {
     }
 }
 
-/// How what an agent told differs from what it had confirmed.
+/// The difference between an agent's reported and confirmed resources.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// What it told.
+    /// The reported disk state.
     pub held: Held,
-    /// What it holds and the log does not know; the first ones of many.
+    /// Resources on the agent that the log lacks, truncated if there are many.
     pub foreign: Vec<Resource>,
-    /// What the log knows and it does not hold; the first ones of many.
+    /// Resources in the log that the agent lacks, truncated if there are many.
     pub missing: Vec<Resource>,
 }
 
 impl AgentStatus {
-    /// What differs, once the agent has told its total.
+    /// Returns the recorded difference, once the agent has sent its total.
     #[must_use]
     pub fn difference(&self) -> Option<Difference> {
         let (held, foreign, missing) = match self {
@@ -52,7 +51,7 @@ impl AgentStatus {
         Some(Difference { held, foreign: foreign.clone(), missing: missing.clone() })
     }
 
-    /// The same kind with other lists.
+    /// Returns the same status with another difference.
     pub(super) fn with(&self, difference: Option<Difference>) -> Self {
         let (held, foreign, missing) = match difference {
             None => (None, Vec::new(), Vec::new()),
@@ -67,21 +66,21 @@ impl AgentStatus {
         }
     }
 
-    /// Of an agent whose disk was restored to this order.
+    /// Returns the status of an agent whose disk was rolled back to `applied_seq`.
     pub(super) fn regressed(applied_seq: Seq) -> Self {
         let (foreign, missing) = (Vec::new(), Vec::new());
         Self::Regressed(Box::new(Regression { applied_seq, foreign, missing, held: None }))
     }
 
-    /// Of an agent that holds something else, which is not known yet.
+    /// Returns the status of a diverged agent whose differences are not known yet.
     pub(crate) fn diverged() -> Self {
         Self::Diverged(Box::default())
     }
 }
 
 impl State {
-    /// What an agent holds at `applied_seq` beyond and short of the log, object by object, as
-    /// far as it fits a record. None when nothing waits for it, or all of it is on record.
+    /// Compares the total that an agent reports at `applied_seq` with the log, truncating the lists
+    /// to fit one record. Returns `None` if no total is expected or the result is already recorded.
     #[must_use]
     pub fn divergence(
         &self,
@@ -139,7 +138,7 @@ impl State {
 }
 
 impl Agent {
-    /// Whether more differs than these lists name, so that settling them takes several rounds.
+    /// Returns whether the lists are truncated, so that reconciliation takes several rounds.
     #[must_use]
     pub fn differs_beyond(&self, difference: &Difference) -> bool {
         let mut settled = self.confirmed();
@@ -148,15 +147,15 @@ impl Agent {
         settled.digest() != difference.held.digest
     }
 
-    /// From where it counts its orders after a choice, and the digest of what was accepted, as
-    /// long as it may not know.
+    /// Returns the sequence number to continue from and the accepted digest, while the agent may
+    /// not yet know of a reconciliation.
     #[must_use]
     pub fn adoption(&self) -> Option<(Seq, u128)> {
         self.adopts.as_ref().map(|held| (self.confirmed_seq, held.digest))
     }
 }
 
-/// What `these` holds beyond `those`, each share for itself.
+/// Returns `these` minus `those`, one item per share, truncated to the record limits.
 fn without(these: &Resources, those: &Resources) -> Vec<Resource> {
     let mut rest = these.clone();
     rest.subtract_all(those);
@@ -169,7 +168,7 @@ fn without(these: &Resources, those: &Resources) -> Vec<Resource> {
     rest.iter_with_shares().take(limits::DIVERGING_OBJECTS_MAX).take_while(fits).cloned().collect()
 }
 
-/// The start of a list, for an alarm.
+/// Formats the first few resources for an alarm.
 fn abridged(resources: &[Resource]) -> String {
     const NAMED_MAX: usize = 8;
     match resources.split_at_checked(NAMED_MAX) {

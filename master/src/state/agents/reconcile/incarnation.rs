@@ -11,26 +11,25 @@ use crate::state::agents::{Agent, AgentStatus};
 use crate::state::command::{Effect, Response, level};
 
 impl State {
-    /// From now on the log is another one than agents knew. A number that is not higher changes
-    /// nothing.
+    /// Starts a new incarnation and clears the restored flag. The number never decreases.
     pub(crate) fn begin_anew(&mut self, incarnation: Incarnation) -> (Response, Vec<Effect>) {
         self.incarnation = self.incarnation.max(incarnation);
         self.is_restored = false;
         (Response::Done, Vec::new())
     }
 
-    /// Whether an agent obeyed an earlier incarnation last.
+    /// Returns whether the agent's fence is from an earlier incarnation.
     pub(super) fn is_from_before(&self, registration: &Registration) -> bool {
         registration.fence.as_ref().is_some_and(|fence| fence.incarnation < self.incarnation)
     }
 
-    /// Whether an agent may register although it has executed orders that this log does not have.
+    /// Returns whether an agent may register although it has executed orders that this log lacks.
     pub(super) fn admits_ahead(&self, registration: &Registration) -> bool {
         self.level >= level::HARDENING || self.is_from_before(registration)
     }
 
-    /// The id that a new agent had in the part of the log that is lost, if nobody has it now. It
-    /// is not given again.
+    /// Returns the id that an unknown agent had in the lost part of the log, if it is still free.
+    /// Advances the id counter past it.
     pub(crate) fn former_id(&mut self, registration: &Registration) -> Option<AgentId> {
         let was_lost = self.is_from_before(registration) || registration.applied_seq > Seq(0);
         let id = registration.agent_id.clone().filter(|_| was_lost)?;
@@ -48,8 +47,8 @@ impl State {
 }
 
 impl Agent {
-    /// A new agent that has done more than this log knows counts on from there. What it holds
-    /// beyond what it declares is an operator's choice. Gives what an operator must see.
+    /// Continues the sequence of an unknown agent that has already executed orders. If it has more
+    /// than its declared resources, marks it diverged and returns the alarm text.
     pub(crate) fn count_from_before(&mut self, registration: &Registration) -> Option<String> {
         let applied_seq = registration.applied_seq;
         if applied_seq == Seq(0) {
@@ -63,12 +62,12 @@ impl Agent {
         Some(format!("{}: at order {applied_seq}, unknown here until now", self.id))
     }
 
-    /// Whether it holds just what is on record, and no order is on its way.
+    /// Returns whether the agent's digest matches its confirmed resources and no order is pending.
     pub(super) fn is_held(&self, registration: &Registration) -> bool {
         self.pending.is_empty() && self.confirmed().has_digest(registration.resources_digest)
     }
 
-    /// Its orders go on behind its last one.
+    /// Continues the order sequence after `applied_seq`.
     pub(super) fn count_from(&mut self, applied_seq: Seq, registration: &Registration) {
         self.confirmed_seq = self.confirmed_seq.max(applied_seq);
         self.next_seq = self.next_seq.max(self.confirmed_seq.next());

@@ -1,40 +1,40 @@
-//! The comparison at re-registration: what an agent says of its disk against what the log says
-//! of it, one row per outcome. A pure query: the leader asks it to see whether anything has to
-//! be written at all, `apply` asks it again and writes. Next: `codec.rs`.
+//! Compares an agent's registration with the log. `compare` is a pure query: the leader calls it to
+//! see whether a log entry is needed at all, and `apply` calls it again to make the change.
 //!
-//! | work directory | its last order | its digest | outcome |
+//! | work directory | last order | digest | outcome |
 //! |---|---|---|---|
-//! | of another cluster, or declares the impossible | | | refused |
-//! | unknown | none | of what it declares | admitted |
-//! | unknown | some | of what it declares | admitted, counts on |
+//! | other cluster, or invalid resources | | | rejected |
+//! | unknown | none | as declared | admitted |
+//! | unknown | some | as declared | admitted, sequence continues |
 //! | unknown | some | differs | admitted, DIVERGED |
-//! | known | after the last one given | equal | counts on |
-//! | known | after the last one given | differs | DIVERGED |
-//! | known | before what it confirmed | | REGRESSED |
-//! | known, an operator chose | where it stood then | as then | told from where it counts |
-//! | known | other operations than given | | DIVERGED, nothing confirmed |
-//! | known | between | differs | confirmed, DIVERGED |
-//! | known, given up | any | | refused: gone |
-//! | known, forgotten | any | | as it was: it held what it declares |
-//! | known | what it confirmed | equal | nothing to write |
-//! | known | between | equal | confirmed |
-//! | known | any of the last three, and it declares otherwise | | rebased, or refused |
-//! | known, id thrown away, other identity | any | | superseded: the same under a new id |
+//! | known | after the last issued | equal | sequence continues |
+//! | known | after the last issued | differs | DIVERGED |
+//! | known | before the last confirmed | | REGRESSED |
+//! | known, reconciled | as reconciled | as reconciled | sent its new sequence number |
+//! | known | other operations than issued | | DIVERGED, nothing confirmed |
+//! | known | a pending one | differs | confirmed, DIVERGED |
+//! | known, marked gone | any | | rejected |
+//! | known, forgotten | any | | restored with its declared resources |
+//! | known | the last confirmed | equal | no log entry |
+//! | known | a pending one | equal | confirmed |
+//! | known, declares other resources | as in the last three | | rebased, or rejected |
+//! | known, id discarded, new identity | any | | superseded: continues under a new id |
 //!
-//! An agent is ahead of the log after a restore from a backup, or when masters were rolled back to
-//! older copies of their disks. Below [`level::HARDENING`] it is refused in the second case.
+//! An agent is ahead of the log after a restore from a backup, or when the masters were rolled back
+//! to older copies of their disks. Below `level::HARDENING` it is rejected in the second case.
 //!
-//! A REGRESSED or DIVERGED agent tells its total, and each object that differs stands on record
-//! (`reconcile/difference.rs`) until an operator chooses for all of them (`reconcile/choices.rs`):
-//! what it holds and the log does not know is *foreign*, what the log knows and it does not hold
-//! is *missing*. A volume whose directory is missing is no difference of the books: it stays on
-//! record, and is unavailable until it is back. A directory without a record is never looked at.
-//! Nothing here removes data.
+//! A REGRESSED or DIVERGED agent sends its total, and each difference is recorded until an operator
+//! resolves it. An object is *foreign* if only the agent has it, and *missing* if only the log has
+//! it. A volume whose directory is missing is not a difference: it stays recorded and is
+//! unavailable until the directory returns. A directory without a record is ignored. Nothing here
+//! deletes data.
 //!
-//! An agent that was away, unreachable or unregistered is here again whatever else is found,
-//! which has to be written. What runs is compared in `reconcile/running.rs`: tasks that the agent
-//! must know of and does not are lost, which has to be written; what it runs and should not is
-//! only asked to end.
+//! Any accepted registration also makes an absent agent present again, which needs a log entry.
+//!
+//! - `difference.rs`: computes and records the differing objects
+//! - `choices.rs`: applies an operator's resolution
+//! - `incarnation.rs`: agents that are ahead of the log
+//! - `running.rs`: compares tasks and executors
 
 mod choices;
 mod difference;
@@ -62,60 +62,60 @@ pub use self::difference::{Difference, Held};
 use self::running::Lost;
 pub use self::running::surplus;
 
-/// Of what is only looked at.
+/// Placeholder time for a record that is only compared and never stored.
 const NOWHERE: Moment =
     Moment { index: LogIndex(0), clock: Timestamp::from_nanos(0), wall: Timestamp::from_nanos(0) };
 
-/// What a registration comes to.
+/// The result of comparing a registration with the log.
 #[derive(Debug)]
 pub enum Comparison {
-    /// A new agent.
+    /// The agent is new.
     Admit,
-    /// Known, and as the log says: no entry needed.
+    /// The agent matches its record, so no log entry is needed.
     Unchanged {
-        /// Its id.
+        /// The agent's id.
         agent_id: AgentId,
-        /// How its disk compares.
+        /// Whether the agent's disk matches the log.
         standing: Standing,
     },
-    /// Known, and only further than the log says: an ordinary report will do.
+    /// The agent has only executed more orders, so an ordinary confirmation is enough.
     Confirm {
-        /// Its id.
+        /// The agent's id.
         agent_id: AgentId,
-        /// The last order that it carried out.
+        /// The last order that the agent executed.
         upto: Seq,
-        /// Those which failed.
+        /// The orders that failed, with their error messages.
         exceptions: BTreeMap<Seq, String>,
     },
-    /// Known, and something about it changes.
+    /// The agent is known and its record changes.
     Change(Box<Reregistered>),
-    /// It may not register.
+    /// The registration is rejected.
     Refuse(RegistrationRefusal),
 }
 
-/// The new value of a known agent.
+/// The changes that a registration makes to a known agent.
 #[derive(Debug)]
 pub struct Reregistered {
-    /// What to put on record.
+    /// The updated record.
     pub(crate) agent: Box<Agent>,
-    /// Its id until now.
+    /// The agent's id before this registration.
     pub(super) known_as: AgentId,
-    /// Whether it keeps it.
+    /// Whether the agent keeps that id.
     pub(super) naming: Naming,
-    /// Operations that ended by it.
+    /// Operations that this registration settles.
     pub(crate) settled: Vec<Arc<OperationRecord>>,
-    /// What an operator must see.
+    /// Text of the alarm to raise, if any.
     pub(crate) alarm: Option<String>,
-    /// What does not run any longer.
+    /// Differences in running tasks and executors.
     pub(super) lost: Lost,
 }
 
-/// What becomes of an agent's id.
+/// Whether a re-registering agent keeps its id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Naming {
-    /// It stays.
+    /// The id stays.
     Keeps,
-    /// A new one takes its place.
+    /// A new id supersedes the old one.
     Supersedes,
 }
 
@@ -139,8 +139,9 @@ pub fn compare(state: &State, registration: &Registration) -> Comparison {
     }
 }
 
-/// A registration as it may be proposed, after what was `found` of it. Until every master knows
-/// quick digests, that of the texts takes the place of one; none where it is of no known total.
+/// Rewrites a registration so that every master can apply it. Below `level::QUICK_DIGESTS`, a quick
+/// digest is replaced by the full digest of the total that `found` implies. Returns `None` if the
+/// quick digest does not match that total.
 #[must_use]
 pub fn for_every_master(
     state: &State,
@@ -217,7 +218,7 @@ fn outcome(known: &Agent, registration: &Registration, found: Reregistered) -> C
     Comparison::Change(Box::new(found))
 }
 
-/// The known agent as it would be after this registration.
+/// Computes a known agent's record after this registration.
 fn reregistered(
     state: &State,
     known: &Agent,
@@ -226,6 +227,7 @@ fn reregistered(
     let (applied_seq, given) = (registration.applied_seq, known.last_given());
     let is_ahead = applied_seq > given;
     let is_open = known.status.standing() == Standing::Diverged;
+    // An agent that is already diverged may be ahead; reconciliation resolves that.
     if is_ahead && !is_open && !state.admits_ahead(registration) {
         return Err(RegistrationRefusal::AheadOfLog { applied_seq, given });
     }
@@ -271,7 +273,7 @@ fn reregistered(
         AgentStatus::Registered
     } else {
         match &known.status {
-            // What is known of the difference stays.
+            // Keep the recorded differences.
             AgentStatus::Diverged(_) => known.status.clone(),
             AgentStatus::Registered | AgentStatus::Regressed(_) => AgentStatus::diverged(),
         }
@@ -283,6 +285,7 @@ fn reregistered(
     agent.boot_counter = registration.boot_counter;
     agent.presence = Presence::Here;
     agent.unavailable = registration.unavailable.clone();
+    // Raise an alarm only when the status changes, not on every reconnect.
     let is_news = agent.status != known.status && !found.is_empty();
     let alarm = match is_ahead && !is_open && !state.is_from_before(registration) {
         true => Some(lost_entries_alarm(known, applied_seq)),
@@ -302,13 +305,13 @@ fn lost_entries_alarm(known: &Agent, applied_seq: Seq) -> String {
     )
 }
 
-/// Whether an operator chose for it, and it has not heard of that.
+/// Returns whether the agent was reconciled but has not yet learned its new sequence number.
 fn is_to_be_told(known: &Agent, registration: &Registration) -> bool {
     let stood = known.adopts.as_deref().filter(|held| held.applied_seq == registration.applied_seq);
     stood.is_some() && known.confirmed().has_digest(registration.resources_digest)
 }
 
-/// Orders that it reports as failed and that are still open here.
+/// Returns the pending orders that the agent reports as failed.
 fn exceptions(known: &Agent, registration: &Registration) -> BTreeMap<Seq, String> {
     let open = registration.settled.iter().filter(|settled| settled.seq > known.confirmed_seq);
     let failed = open.filter_map(|settled| match &settled.outcome {
@@ -318,7 +321,8 @@ fn exceptions(known: &Agent, registration: &Registration) -> BTreeMap<Seq, Strin
     failed.collect()
 }
 
-/// Under one incarnation an order's number names one operation on both sides, and the agent
+/// Describes the first executed order whose operation id differs from the log or is unreported.
+/// Within an incarnation, a sequence number names the same operation on both sides, and the agent
 /// keeps each outcome until it is acknowledged.
 fn other_operation(known: &Agent, registration: &Registration) -> Option<String> {
     let reported: BTreeMap<Seq, _> =
@@ -334,8 +338,8 @@ fn other_operation(known: &Agent, registration: &Registration) -> Option<String>
     })
 }
 
-/// Lays what it holds over what it declares now. Its own policy decides whether it may declare
-/// otherwise; here it only has to fit.
+/// Reapplies the agent's reservations and volumes to its newly declared resources. The agent's own
+/// reconfiguration policy decides whether they may change; this only checks that everything fits.
 fn rebase(agent: &mut Agent, registration: &Registration) -> Result<(), RegistrationRefusal> {
     let base = declared(registration);
     if base == *agent.base {
@@ -351,8 +355,8 @@ fn rebase(agent: &mut Agent, registration: &Registration) -> Result<(), Registra
     }
 }
 
-/// An agent that threw its id away and is another to its users gets a new one. Without the
-/// second condition a lost answer to a first registration would cost an id.
+/// Assigns a new id only if the agent discarded its id, restarted, and changed its hostname,
+/// attributes or resources. Otherwise a lost reply to a first registration would use up an id.
 fn naming(known: &Agent, registration: &Registration) -> Naming {
     let identity =
         |info: &AgentInfo| (info.hostname.clone(), info.attributes.clone(), info.resources.clone());

@@ -1,4 +1,4 @@
-//! What runs on an agent that registers, against what the log says of it. Next: `../codec.rs`.
+//! Compares the tasks and executors in a registration with the log.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use crate::state::command::Effect;
 use crate::state::frameworks::tasks::{Process, Stopping, TaskName};
 use crate::state::{Moment, State};
 
-/// How the processes that an agent reports differ from the log.
+/// The difference between an agent's reported processes and the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Lost {
     tasks: Vec<TaskName>,
     executors: Vec<ExecutorName>,
     /// Stopping processes that have ended.
     stopped: Vec<Process>,
-    /// Whether it runs a process that the log does not know.
+    /// Whether the agent runs a process that the log does not know.
     has_unknown: bool,
 }
 
@@ -30,8 +30,7 @@ impl Lost {
             && !self.has_unknown
     }
 
-    /// Whatever was launched by an order that the agent has carried out, or once had, and that
-    /// it does not report.
+    /// Finds the processes that the agent does not report although it has executed their launch.
     pub(super) fn of(state: &State, known: &Agent, registration: &Registration) -> Self {
         let carried_out = known.confirmed_seq.max(registration.applied_seq);
         let reported: BTreeSet<(&FrameworkId, &TaskId)> =
@@ -67,7 +66,7 @@ fn live_tasks(registration: &Registration) -> impl Iterator<Item = TaskName> {
     live.map(|it| TaskName { framework_id: it.framework_id.clone(), task_id: it.task_id.clone() })
 }
 
-/// The processes of a registration that are neither on record nor known to be stopping.
+/// Returns the reported processes that are neither recorded nor known to be stopping.
 fn unknown_processes(agent: &Agent, registration: &Registration) -> Vec<Process> {
     let tasks = live_tasks(registration).filter(|name| !agent.tasks.contains_key(name));
     let stopping: BTreeSet<TaskName> = agent.stopping_tasks().map(|(name, _)| name).collect();
@@ -77,9 +76,8 @@ fn unknown_processes(agent: &Agent, registration: &Registration) -> Vec<Process>
     tasks.chain(executors.filter(|process| !agent.stopping.contains_key(process))).collect()
 }
 
-/// Unwanted processes of an agent, below `level::HARDENING`: it is asked to end them, and
-/// nothing is written. From that level on such processes are recorded as stopping, and
-/// [`State::instructions`] asks for their end.
+/// Returns instructions that stop an agent's unwanted processes, below `level::HARDENING`. From
+/// that level on they are recorded as stopping, and [`State::instructions`] stops them.
 #[must_use]
 pub fn surplus(state: &State, registration: &Registration) -> Vec<Instruction> {
     if state.defers_release() {
@@ -109,7 +107,7 @@ pub fn surplus(state: &State, registration: &Registration) -> Vec<Instruction> {
         registration.tasks.iter().map(|task| (&task.framework_id, task.task_id.as_str())).collect();
     for name in &registration.executors {
         let is_listed = agent.is_some_and(|agent| agent.executors.contains_key(name));
-        // A command's executor goes with its task.
+        // A command executor ends with its task.
         let is_command = task_ids.contains(&(&name.framework_id, name.executor_id.as_str()));
         if state.removed_framework(&name.framework_id) {
             removed.insert(&name.framework_id);
@@ -122,8 +120,8 @@ pub fn surplus(state: &State, registration: &Registration) -> Vec<Instruction> {
 }
 
 impl State {
-    /// What an agent does not run any longer has ended (spec §7.2): a task that never started
-    /// was dropped, of any other nobody knows how it ended.
+    /// Ends the processes that an agent no longer runs. A task that never started becomes
+    /// TASK_DROPPED. Any other becomes TASK_GONE, because its outcome is unknown.
     pub(crate) fn lose(&mut self, now: Moment, agent_id: &AgentId, lost: &Lost) -> Vec<Effect> {
         let mut effects = Vec::new();
         for name in &lost.tasks {
@@ -145,9 +143,9 @@ impl State {
         effects
     }
 
-    /// Records the processes of a registration that the log does not know, for example those
-    /// launched after the backup that the masters were restored from. The leader asks for their
-    /// end when the session goes live.
+    /// Records the reported processes that the log does not know, for example those launched after
+    /// the backup that the masters were restored from. The leader stops them when the session goes
+    /// live.
     pub(crate) fn note_unknown_processes(
         &mut self,
         agent_id: &AgentId,

@@ -1,9 +1,13 @@
-//! How the state says no: deterministic, replicated with the response, mapped to a status code
-//! in `http/error.rs` alone. Each variant carries what was asked about, how much was wanted and
-//! is there, and what stands in the way. Must not know of status codes.
-//! Next: `rejection/refusals.rs` (agents and frameworks that may not come in),
-//! `rejection/subject.rs` (what it is about), `rejection/help.rs` (the same as texts for users),
-//! then `agents.rs`.
+//! The reasons for which the state rejects a command. A rejection is deterministic and part of the
+//! replicated response; only the API layer maps it to a status code. Each variant carries the
+//! object, the requested and available amounts, and any blockers.
+//!
+//! `apply` copies the `Display` text of some variants into alarms and status messages. Those texts
+//! can change only with a feature level.
+//!
+//! - `refusals.rs`: detailed reasons for agents, frameworks, quota and maintenance
+//! - `subject.rs`: accessors for the agent, resources and tasks involved
+//! - `details/`: explanations and hints for users
 
 mod details;
 mod refusals;
@@ -27,53 +31,53 @@ pub use self::refusals::{
     ActivationRefusal, FrameworkRefusal, MaintenanceRefusal, QuotaRefusal, RegistrationRefusal,
 };
 
-/// The state says no. Deterministic, and part of the replicated response.
+/// The reason that a command was rejected. It is part of the replicated response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum Rejection {
     /// No such agent is registered.
     #[error("no agent '{agent_id}'")]
     UnknownAgent {
-        /// The id that was asked for.
+        /// The requested id.
         agent_id: AgentId,
     },
-    /// The operation breaks a rule of form (spec §2.2).
+    /// The operation is malformed. docs/reference/operations.md lists the rules.
     #[error("invalid {operation} operation on agent {agent_id}: {reason}")]
     Invalid {
-        /// Where it was to run.
+        /// The target agent.
         agent_id: AgentId,
         /// Mesos' name of the operation, such as `RESERVE`.
         operation: String,
-        /// Which rule.
+        /// The violated rule.
         reason: String,
     },
     /// CREATE of a volume id that its role already uses on this agent.
     #[error("role '{role}' has a volume '{volume_id}' already on agent {agent_id}: {existing}")]
     VolumeExists {
-        /// The agent.
+        /// The target agent.
         agent_id: AgentId,
         /// The volume's reservation role.
         role: Role,
-        /// The taken id.
+        /// The duplicate volume id.
         volume_id: VolumeId,
-        /// Who has it.
+        /// The existing volume.
         existing: Box<Resource>,
     },
-    /// DESTROY of what is no volume of this agent.
+    /// The named volumes do not exist on this agent.
     #[error(
         "persistent volumes not found on agent {agent_id}: {}, available {}",
         list(volumes),
         list(available)
     )]
     VolumesNotFound {
-        /// The agent.
+        /// The target agent.
         agent_id: AgentId,
-        /// The unknown ones.
+        /// The volumes that were not found.
         volumes: Vec<Resource>,
         /// Volumes of the same role and id that differ in size or reservation.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         available: Vec<Resource>,
     },
-    /// The agent does not hold what the operation consumes.
+    /// The agent lacks free resources that the operation consumes.
     #[error(
         "wanted {}, available {}{}{}{}",
         list(wanted),
@@ -83,48 +87,48 @@ pub enum Rejection {
         used(tasks)
     )]
     Insufficient {
-        /// The agent.
+        /// The target agent.
         agent_id: AgentId,
-        /// What the operation consumes and is not there.
+        /// The requested resources that are not available.
         wanted: Vec<Resource>,
-        /// What of these kinds there is.
+        /// The free resources of the same kinds.
         available: Vec<Resource>,
-        /// Unconfirmed operations which hold some of it.
+        /// Unconfirmed operations that consumed some of the requested resources.
         blocked_by: Vec<OperationId>,
-        /// Volumes that lie on the wanted disk.
+        /// Volumes that occupy the requested disk.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         volumes: Vec<Resource>,
-        /// Tasks that use some of it.
+        /// Tasks that use some of the requested resources.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         tasks: Vec<TaskName>,
     },
     /// DESTROY of a volume that a task or an executor uses.
     #[error("persistent volumes in use on agent {agent_id}: {}{}", list(volumes), used(tasks))]
     VolumesInUse {
-        /// The agent.
+        /// The target agent.
         agent_id: AgentId,
-        /// The volumes.
+        /// The volumes in use.
         volumes: Vec<Resource>,
         /// Tasks that use them.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         tasks: Vec<TaskName>,
     },
-    /// A volume is protected from its end, or waits for it.
+    /// A volume is protected or in the trash.
     #[error("persistent volumes {guard} on agent {agent_id}: {}", list(volumes))]
     VolumesGuarded {
-        /// The agent.
+        /// The target agent.
         agent_id: AgentId,
-        /// The volumes.
+        /// The affected volumes.
         volumes: Vec<Resource>,
-        /// By what.
+        /// The safeguard that blocks the request.
         guard: Guard,
     },
-    /// DESTROY of a shared volume of which more shares are out.
+    /// DESTROY of a shared volume that has other shares outstanding.
     #[error("volume {volume} on agent {agent_id} has {shares} more shares out")]
     SharesRemain {
-        /// The agent.
+        /// The target agent.
         agent_id: AgentId,
-        /// The volume.
+        /// The shared volume.
         volume: Box<Resource>,
         /// Shares that would be left.
         shares: u64,
@@ -132,156 +136,156 @@ pub enum Rejection {
     /// The agent has too many unconfirmed orders.
     #[error("agent {agent_id} has {pending} unconfirmed orders, {PENDING_ORDERS_MAX} at most")]
     Overloaded {
-        /// The agent.
+        /// The target agent.
         agent_id: AgentId,
-        /// How many.
+        /// Number of unconfirmed orders.
         pending: u64,
     },
-    /// The agent's disk is behind what it confirmed, until an operator chooses.
+    /// The agent's disk is behind its confirmed orders and needs reconciliation.
     #[error("agent {agent_id} is at order {applied_seq} and had confirmed {confirmed_seq}")]
     Regressed {
-        /// The agent.
+        /// The target agent.
         agent_id: AgentId,
-        /// Where its disk stands.
+        /// The last order on the agent's disk.
         applied_seq: Seq,
-        /// What it had confirmed.
+        /// The last order that the agent had confirmed.
         confirmed_seq: Seq,
     },
-    /// The agent's disk differs from the log, until an operator chooses.
+    /// The agent's disk differs from the log and needs reconciliation.
     #[error("agent {agent_id} holds other resources than the log says")]
     Diverged {
-        /// The agent.
+        /// The target agent.
         agent_id: AgentId,
     },
-    /// The agent has changed since its caller looked at it.
+    /// The agent's resource version does not match the caller's precondition.
     #[error("agent {agent_id} is at version {found}, wanted {wanted}")]
     VersionMoved {
-        /// The agent.
+        /// The agent named in the precondition.
         agent_id: AgentId,
         /// The version that the caller saw.
         wanted: u64,
-        /// The version now.
+        /// The current version.
         found: u64,
     },
-    /// An operation of this name is on record.
+    /// An operation with this id already exists.
     #[error("operation '{operation_id}' exists already")]
     DuplicateOperation {
-        /// The taken name.
+        /// The duplicate id.
         operation_id: OperationId,
     },
-    /// The key names another command.
+    /// The idempotency key was already used for a different command.
     #[error("key '{key}' was used at index {index} for another command")]
     KeyReused {
-        /// The key.
+        /// The reused key.
         key: IdempotencyKey,
-        /// Where its first use was decided.
+        /// Index of the log entry that first used it.
         index: LogIndex,
     },
-    /// Too many keys are kept; none is younger than promised.
+    /// The idempotency key table is full, and no key is old enough to expire.
     #[error("{quota}: {keys} keys with {bytes} bytes are kept, {keys_max} and {bytes_max} at most")]
     KeyTableFull {
-        /// Whose.
+        /// The limit that was reached.
         quota: KeyQuota,
-        /// How many.
+        /// Number of stored keys.
         keys: u64,
-        /// How many at most.
+        /// Maximum number of keys.
         keys_max: u64,
-        /// The size of their outcomes.
+        /// Encoded size of the stored entries.
         bytes: u64,
-        /// Their size at most.
+        /// Maximum encoded size.
         bytes_max: u64,
     },
     /// The command does not fit a log entry.
     #[error("command has {bytes} bytes, more than {bytes_max}")]
     TooLarge {
-        /// Its encoded size.
+        /// The command's encoded size.
         bytes: u64,
-        /// The limit.
+        /// The size limit.
         bytes_max: u64,
     },
-    /// A transaction of no or too many operations.
+    /// A transaction is empty or has too many operations.
     #[error("transaction has {operations} operations, must have 1 to {TRANSACTION_OPERATIONS_MAX}")]
     TransactionSize {
-        /// How many.
+        /// Number of operations.
         operations: u64,
     },
-    /// An operation of a transaction is refused, and with it the whole transaction.
+    /// One operation of a transaction was rejected, and with it the whole transaction.
     #[error("operation {position} of the transaction: {rejection}")]
     Member {
-        /// Which, from 0.
+        /// Position of the operation, from 0.
         position: u64,
-        /// Why.
+        /// The operation's rejection.
         rejection: Box<Self>,
     },
-    /// The cluster has its id already.
+    /// The cluster already has an id.
     #[error("cluster is '{cluster_id}' already")]
     ClusterFormed {
-        /// Its id.
+        /// The existing id.
         cluster_id: ClusterId,
     },
-    /// An agent reports orders that it was never given.
+    /// An agent confirmed orders that were never issued.
     #[error("agent {agent_id} reports order {upto}, last given {given}")]
     NeverGiven {
-        /// The agent.
+        /// The reporting agent.
         agent_id: AgentId,
-        /// What it reports.
+        /// The last order that the agent reported.
         upto: Seq,
-        /// The last one given.
+        /// The last order issued.
         given: Seq,
     },
-    /// What an operator chose for an agent is not taken.
+    /// An operator's reconciliation was rejected.
     #[error("agent {agent_id} is not reconciled: {refusal}")]
     Reconcile {
-        /// The agent.
+        /// The target agent.
         agent_id: AgentId,
-        /// Why.
+        /// The detailed reason.
         refusal: ReconcileRefusal,
     },
     /// The agent may not register.
     #[error("registration refused: {0}")]
     Registration(RegistrationRefusal),
-    /// A framework may not do this.
+    /// A framework's call is not allowed.
     #[error("{refusal}")]
     Framework {
-        /// Which.
+        /// The calling framework.
         framework_id: FrameworkId,
-        /// Why.
+        /// The detailed reason.
         refusal: FrameworkRefusal,
     },
-    /// A role cannot have this quota.
+    /// A quota update was rejected.
     #[error("quota of role '{role}': {refusal}")]
     Quota {
-        /// Whose.
+        /// The affected role.
         role: Role,
-        /// Why.
+        /// The detailed reason.
         refusal: QuotaRefusal,
     },
-    /// An agent that cannot be reactivated or drained.
+    /// The agent cannot be reactivated or drained.
     #[error("agent {agent_id} {refusal}")]
     Activation {
-        /// The agent.
+        /// The target agent.
         agent_id: AgentId,
-        /// Why.
+        /// The detailed reason.
         refusal: ActivationRefusal,
     },
-    /// Machines cannot be scheduled or moved like this.
+    /// A maintenance update was rejected.
     #[error("maintenance: {refusal}")]
     Maintenance {
-        /// Why.
+        /// The detailed reason.
         refusal: MaintenanceRefusal,
     },
-    /// An invariant would have broken; the state stayed as it was.
+    /// The command would have broken an invariant, which indicates a bug. The state is unchanged.
     #[error("fault at index {index}: {what}")]
     Fault {
-        /// The entry.
+        /// Index of the log entry.
         index: LogIndex,
-        /// The invariant.
+        /// Description of the violation.
         what: String,
     },
 }
 
 impl Rejection {
-    /// Whether the same call may succeed later without any change by the caller.
+    /// Returns whether the same call may succeed later.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {
@@ -312,8 +316,8 @@ impl Rejection {
         }
     }
 
-    /// Whether a repeat under the same key gets this answer again. Not so what says nothing of
-    /// the state of things: bad form, a full queue, a full table, a fault.
+    /// Returns whether this rejection is stored under the idempotency key and repeated on a retry.
+    /// Validation errors, overload and faults are not.
     #[must_use]
     pub const fn is_kept_under_key(&self) -> bool {
         match self {
@@ -348,7 +352,7 @@ impl Rejection {
     }
 }
 
-/// Resources on one line, for messages.
+/// Formats resources on one line, for messages.
 pub(crate) fn list(resources: &[Resource]) -> String {
     if resources.is_empty() {
         return "nothing".to_owned();

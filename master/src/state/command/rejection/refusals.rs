@@ -1,6 +1,5 @@
-//! Why an agent or a framework may not come in, or may not say of itself what it says, why a role
-//! may not have a quota, and why machines cannot go down or up. Must not know of status codes.
-//! Next: `help.rs`.
+//! Detailed reasons for rejecting framework calls, quota and maintenance updates, activation
+//! changes and agent registrations.
 
 use resources::cluster::machine::MachineId;
 use resources::cluster::message::Retry;
@@ -9,73 +8,73 @@ use resources::types::id::{AgentId, ClusterId, Seq};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Why a framework may not do what it asks (spec §4.2).
+/// The reason that a framework's call is rejected. The texts are Mesos' own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum FrameworkRefusal {
-    /// There is none of this id.
+    /// No framework has this id.
     #[error("Framework cannot be found")]
     Unknown,
-    /// There was one, and it is gone for good.
+    /// The framework was removed permanently.
     #[error("Framework has been removed")]
     Removed,
-    /// It says that it is another's.
+    /// The call changes the framework's principal.
     #[error("Changing framework's principal is not allowed.")]
     PrincipalChanged,
-    /// It says that its tasks run as another user.
+    /// The call changes the user that the framework's tasks run as.
     #[error("Changing framework's user is not allowed.")]
     UserChanged,
-    /// It says otherwise whether its tasks outlive their agent's process.
+    /// The call changes the framework's `checkpoint` flag.
     #[error("Changing framework's checkpoint is not allowed.")]
     CheckpointChanged,
 }
 
-/// Why a role cannot have a quota (spec §5.5).
+/// The reason that a quota update is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum QuotaRefusal {
-    /// It breaks a rule of form.
+    /// The quota is malformed.
     #[error("{reason}")]
     Invalid {
-        /// Which.
+        /// The violated rule.
         reason: String,
     },
-    /// The role has one already.
-    #[error("it has one already")]
+    /// The role already has a quota.
+    #[error("the role already has a quota")]
     Exists,
-    /// The role has none.
-    #[error("it has none")]
+    /// The role has no quota.
+    #[error("the role has no quota")]
     Absent,
-    /// More than that is consumed already.
+    /// The role already consumes more than the new limit.
     #[error("it consumes {name}:{consumed} already, the limit would be {limit}")]
     Consumed {
-        /// Of what.
+        /// The resource name.
         name: String,
-        /// How much was to be allowed.
+        /// The requested limit.
         limit: Scalar,
-        /// How much is consumed.
+        /// The current consumption.
         consumed: Scalar,
     },
-    /// All guarantees together are more than what there is.
+    /// The sum of all guarantees would exceed the cluster's capacity.
     #[error("all guarantees would come to {name}:{wanted}, there is {capacity}")]
     Overcommitted {
-        /// Of what.
+        /// The resource name.
         name: String,
-        /// How much all would be.
+        /// The sum of all guarantees.
         wanted: Scalar,
-        /// How much there is.
+        /// The cluster's capacity.
         capacity: Scalar,
-        /// Whether a call of the old form asked: its answer is another.
+        /// Whether the call was SET_QUOTA or REMOVE_QUOTA, which Mesos answers differently.
         #[serde(default)]
         by_old_call: bool,
     },
 }
 
 impl QuotaRefusal {
-    /// Whether the same call may succeed later.
+    /// Returns whether the same call may succeed later.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::Consumed { .. } | Self::Overcommitted { .. })
     }
-    /// Whether it is the state that says no, and not the form.
+    /// Returns whether the rejection depends on the state and not only on the request.
     #[must_use]
     pub const fn is_of_state(&self) -> bool {
         match self {
@@ -87,51 +86,51 @@ impl QuotaRefusal {
     }
 }
 
-/// Why an agent cannot be reactivated or drained (spec §5.2).
+/// The reason that an agent cannot be reactivated or drained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum ActivationRefusal {
-    /// Nothing keeps it from being offered.
+    /// The agent is already active.
     #[error("is not deactivated")]
     Active,
-    /// Its tasks are being ended.
+    /// The agent's drain is not complete.
     #[error("is still draining")]
     Draining,
-    /// Its machine stands in the maintenance schedule, which drains it in its own way.
+    /// The agent's machine is in the maintenance schedule, which has its own draining.
     #[error("is on a machine of the maintenance schedule")]
     Scheduled,
 }
 
-/// Why machines cannot be scheduled, go down, or come up (spec §5.2).
+/// The reason that a maintenance update is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum MaintenanceRefusal {
-    /// It breaks a rule of form.
+    /// The update is malformed.
     #[error("{reason}")]
     Invalid {
-        /// Which.
+        /// The violated rule.
         reason: String,
     },
     /// A machine that is down is not in the new schedule.
     #[error("machine {machine} is down, and the schedule leaves it out")]
     Dropped {
-        /// The machine.
+        /// The omitted machine.
         machine: MachineId,
     },
-    /// A machine that is not scheduled, or down already, cannot go down.
+    /// A machine that is unscheduled or already down cannot go down.
     #[error("machine {machine} is not in the schedule, or down already")]
     NotDraining {
-        /// The machine.
+        /// The requested machine.
         machine: MachineId,
     },
     /// A machine that is not down cannot come up.
     #[error("machine {machine} is not down")]
     NotDown {
-        /// The machine.
+        /// The requested machine.
         machine: MachineId,
     },
 }
 
 impl MaintenanceRefusal {
-    /// Whether it is the state that says no, and not the form.
+    /// Returns whether the rejection depends on the state and not only on the request.
     #[must_use]
     pub const fn is_of_state(&self) -> bool {
         match self {
@@ -141,67 +140,67 @@ impl MaintenanceRefusal {
     }
 }
 
-/// Why an agent may not register.
+/// The reason that an agent's registration is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum RegistrationRefusal {
     /// The cluster has no id yet.
     #[error("the cluster is not formed yet")]
     NoCluster,
-    /// Its work directory belongs to another cluster.
+    /// The agent's work directory belongs to another cluster.
     #[error("the agent belongs to cluster '{theirs}', this is '{ours}'")]
     OtherCluster {
-        /// Its cluster.
+        /// The agent's cluster.
         theirs: ClusterId,
         /// This cluster.
         ours: ClusterId,
     },
-    /// It has obeyed a higher incarnation than this log knows.
+    /// The agent's fence has a higher incarnation than this log.
     #[error("the agent has obeyed incarnation {theirs}, this is {ours}")]
     NewerIncarnation {
-        /// What it obeyed.
+        /// The agent's incarnation.
         theirs: u64,
-        /// Ours.
+        /// This log's incarnation.
         ours: u64,
     },
-    /// It has carried out orders that this log never gave.
+    /// The agent has executed orders that this log never issued.
     #[error("the agent is at order {applied_seq}, last given {given}")]
     AheadOfLog {
-        /// Where it stands.
+        /// The last order that the agent executed.
         applied_seq: Seq,
-        /// The last one given.
+        /// The last order issued.
         given: Seq,
     },
-    /// What it declares cannot come from a command line.
+    /// The agent declares a resource that is not plain or statically reserved.
     #[error("{resource} cannot be declared by an agent")]
     NotDeclarable {
-        /// The resource.
+        /// The offending resource.
         resource: String,
     },
-    /// Its machine is down for maintenance.
+    /// The agent's machine is down for maintenance.
     #[error("machine {machine} is down for maintenance")]
     MachineDown {
-        /// The machine.
+        /// The agent's machine.
         machine: MachineId,
     },
-    /// A new agent's digest is not that of what it declares.
+    /// A new agent's digest does not match its declared resources.
     #[error("the agent's digest is not that of the resources it declares")]
     OtherDigest,
-    /// Its reservations and volumes do not fit what it declares now.
+    /// The agent's reservations and volumes do not fit its newly declared resources.
     #[error("{reason}")]
     Incompatible {
-        /// What does not fit.
+        /// Description of the mismatch.
         reason: String,
     },
-    /// An operator has given up the agent of its work directory, for good.
+    /// An operator marked the agent of this work directory gone.
     #[error("agent {agent_id} has been marked gone")]
     Gone {
-        /// The agent.
+        /// The gone agent.
         agent_id: AgentId,
     },
 }
 
 impl RegistrationRefusal {
-    /// Whether the agent should come again or exit.
+    /// Returns whether the agent should retry or exit.
     #[must_use]
     pub const fn retry(&self) -> Retry {
         match self {
@@ -216,7 +215,7 @@ impl RegistrationRefusal {
             | Self::Gone { .. } => Retry::Never,
         }
     }
-    /// Whether this can only happen when data was lost: an operator must look.
+    /// Returns whether the rejection implies data loss and must raise an alarm.
     #[must_use]
     pub const fn is_alarming(&self) -> bool {
         match self {
@@ -229,7 +228,7 @@ impl RegistrationRefusal {
             | Self::Gone { .. } => false,
         }
     }
-    /// Whether nothing of the agent may go on: it has to end its tasks.
+    /// Returns whether the agent must kill its tasks.
     #[must_use]
     pub const fn ends_tasks(&self) -> bool {
         match self {

@@ -1,35 +1,34 @@
-//! What a refusal is about, as values: its reason, its agent, the resources that it tells of, and
-//! the tasks in the way. One list of all kinds for each question, so that a new kind answers them
-//! all. Must not know of texts. Next: `help.rs`.
+//! Accessors for the agent, resources and tasks that a rejection involves. Each match is
+//! exhaustive, so that a new variant must be handled in all of them.
 
 use resources::resource::Resource;
 use resources::types::id::AgentId;
 
 use super::{Rejection, TaskName};
 
-/// What a refusal tells of what is in use.
+/// The parts of a rejection needed to list the tasks that block a request.
 pub(crate) struct InUse<'a> {
-    /// Where.
+    /// The target agent.
     pub(crate) agent_id: &'a AgentId,
-    /// What was wanted.
+    /// The requested resources.
     pub(crate) wanted: &'a [Resource],
-    /// Who uses it.
+    /// The list of blocking tasks to fill in.
     pub(crate) tasks: &'a mut Vec<TaskName>,
 }
 
-/// What of a refusal an operator must look at.
+/// Whether a rejection comes with an alarm.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Concern {
-    /// Nothing.
+    /// No alarm.
     None,
-    /// What whoever refused has raised an alarm for, if anything.
+    /// The code that rejected the command may already have raised an alarm.
     Raised,
-    /// An invariant that would have broken.
+    /// An invariant would have broken, so an alarm with this text must be raised.
     Broken(String),
 }
 
 impl Rejection {
-    /// The reason itself: that of the refused operation, when a transaction is refused.
+    /// Returns the underlying rejection: for a transaction, that of the rejected operation.
     #[must_use]
     pub const fn root(&self) -> &Self {
         match self {
@@ -63,7 +62,7 @@ impl Rejection {
         }
     }
 
-    /// The agent that it is about, if it is about one.
+    /// Returns the agent that the rejection is about, if any.
     #[must_use]
     pub fn agent_id(&self) -> Option<&AgentId> {
         match self.root() {
@@ -97,7 +96,7 @@ impl Rejection {
         }
     }
 
-    /// Resources of the state that it tells about.
+    /// Returns the resources that the rejection mentions.
     #[must_use]
     pub fn resources(&self) -> Vec<&Resource> {
         match self.root() {
@@ -136,7 +135,7 @@ impl Rejection {
         }
     }
 
-    /// Tasks in the way.
+    /// Returns the tasks that block the request.
     #[must_use]
     pub fn tasks(&self) -> &[TaskName] {
         match self.root() {
@@ -169,7 +168,8 @@ impl Rejection {
         }
     }
 
-    /// What of it tasks may use, where it says so of itself: a transaction's has been told.
+    /// Returns the fields for listing blocking tasks. Does not unwrap a transaction's rejection,
+    /// whose tasks are already listed.
     pub(crate) fn in_use(&mut self) -> Option<InUse<'_>> {
         match self {
             Self::Insufficient { agent_id, wanted, tasks, .. }
@@ -204,7 +204,7 @@ impl Rejection {
         }
     }
 
-    /// What an operator must look at.
+    /// Returns whether the rejection comes with an alarm.
     pub(crate) fn concern(&self) -> Concern {
         match self.root() {
             Self::Fault { what, .. } => Concern::Broken(what.clone()),

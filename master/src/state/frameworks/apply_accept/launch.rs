@@ -1,6 +1,5 @@
-//! Tasks of an ACCEPT: each by itself, or a group as one. What they use leaves the offers and
-//! the free part of the agent; a shared volume stays, for any number of them. Next:
-//! `refuse.rs`.
+//! LAUNCH and LAUNCH_GROUP steps of an ACCEPT. A launch removes its resources from the remaining
+//! offers, except for shared volumes, which any number of tasks may use.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use crate::state::command::{Change, Effect, Notice, level, limits};
 use crate::state::frameworks::tasks::{Executor, TaskRow, launched, said_by_master};
 
 impl Judge<'_> {
-    /// Launches one task, or tells its framework why not; only a fault ends the whole.
+    /// Launches one task or sends its framework an error status. Only a fault aborts the ACCEPT.
     pub(super) fn launch(&mut self, launched: &LaunchedTask) -> Result<(), Rejection> {
         let LaunchedTask { task, executor, refused } = launched;
         let tasks = std::slice::from_ref(task);
@@ -58,7 +57,7 @@ impl Judge<'_> {
         self.run(launch, StatusReason::TaskGroupInvalid)
     }
 
-    /// The very task that is there already: its framework did not hear of the first one.
+    /// Returns whether this exact task already exists, which makes the launch a retry.
     fn is_repeat(&self, info: &TaskInfo) -> bool {
         self.framework.tasks.get(&info.task_id).is_some_and(|task| {
             let set = |list: &[Resource]| list.iter().collect::<Resources>();
@@ -125,7 +124,7 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Why the agent cannot take a valid launch now.
+    /// Returns the reason that the agent cannot take a valid launch now, if any.
     fn obstacle(&self, launch: &Launch) -> Option<String> {
         if let Err(overloaded) = self.agent.has_room() {
             return Some(overloaded.to_string());
@@ -133,12 +132,12 @@ impl Judge<'_> {
         if self.agent.stopping.is_empty() {
             return None;
         }
-        // The agent's reports of two processes with one name could not be told apart.
+        // The agent's reports for two processes with the same id would be ambiguous.
         let process = launched(launch).find(|process| self.agent.is_stopping(process))?;
         Some(format!("{process} is still stopping on this agent; launch again when it has ended"))
     }
 
-    /// Whether the tasks can be launched on what is left of the offers.
+    /// Checks task ids, the executor, and that the remaining offers cover the launch.
     fn check(&self, launch: &Launch) -> Result<(), String> {
         let mut ids: BTreeSet<&TaskId> = BTreeSet::new();
         for task in &launch.tasks {
@@ -155,7 +154,7 @@ impl Judge<'_> {
         Err(format!("task wants more resources ({wanted}) than available ({there})"))
     }
 
-    /// A set for a task's status message. Every refused task gets a copy, so it must stay short.
+    /// Formats a set for a status message. Every rejected task gets a copy, so it must stay short.
     fn quoted(&self, set: &Resources) -> String {
         if self.state.level() < level::HARDENING || set.is_empty() {
             return list(&set.iter().cloned().collect::<Vec<_>>());
@@ -167,7 +166,8 @@ impl Judge<'_> {
         parts.join("; ")
     }
 
-    /// One name is one executor: with an equal one the task joins it.
+    /// Checks that the executor id is unused or names an identical executor, which the task then
+    /// joins.
     fn check_executor(&self, launch: &Launch) -> Result<(), String> {
         let set = |list: &[Resource]| list.iter().collect::<Resources>();
         let Some(executor) = &launch.executor else {
@@ -187,7 +187,7 @@ impl Judge<'_> {
                 false => Err(format!("another executor with the ID '{id}' runs there")),
             };
         }
-        // A command's executor has the name of its task.
+        // A command executor has the id of its task.
         let named = TaskId::parse(id.as_str()).ok();
         let task = named.and_then(|task_id| self.framework.tasks.get(&task_id));
         let is_command =
@@ -198,7 +198,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Puts the tasks and their executor on record.
+    /// Records the tasks and their executor.
     fn start(&mut self, launch: Launch, seq: resources::types::id::Seq) {
         let Launch { role, executor, is_executor_new, tasks, .. } = launch;
         let agent: &mut Agent = Arc::make_mut(&mut self.agent);

@@ -1,7 +1,11 @@
-//! The judgement of an ACCEPT (spec §2.3, steps 6 to 9): a fold of its steps over what was
-//! offered. It works on copies of the agent and the framework, which take their places only at
-//! the end. Reading order: `judge/operate.rs`, `judge/launch.rs`, `judge/refuse.rs` (nothing of
-//! it can be done). Next: `judge/operate.rs`.
+//! Applies an ACCEPT by running its steps in order against the offered resources. A step that fails
+//! is reported to the framework and skipped. The steps work on copies of the agent and the
+//! framework, which are stored only at the end, so a fault changes nothing. See
+//! docs/reference/operations.md.
+//!
+//! - `operation.rs`: reservation and volume operations
+//! - `launch.rs`: LAUNCH and LAUNCH_GROUP
+//! - `reject.rs`: status updates for an ACCEPT that is void as a whole
 
 mod launch;
 mod operation;
@@ -27,28 +31,28 @@ use crate::state::{Moment, State};
 
 pub use self::reject::VoidAccept;
 
-/// An ACCEPT on its way through its steps.
+/// The working state of one ACCEPT.
 struct Judge<'a> {
     state: &'a State,
     now: Moment,
-    /// Orders are named after it.
+    /// The prefix of the order ids.
     name: &'a OperationId,
     accept: &'a Accept,
     agent: Arc<Agent>,
     framework: Arc<Framework>,
-    /// Its info as agents get it, shared by all launches of the call.
+    /// The encoded framework info for agents, shared by all launches of the call.
     framework_info: Opaque,
-    /// What is left of the offers, as the steps before have changed it.
+    /// The offered resources, as changed by the steps so far.
     remaining: Resources,
-    /// Volumes that were resized and what was cut off: no later step may use them.
+    /// Resized volumes and the disk freed by shrinking, which later steps may not use.
     set_aside: Resources,
-    /// Shared volumes that tasks use now: others may use them all the same.
+    /// Shared volumes used by this call's tasks. They stay in `remaining` for further tasks.
     shared: Resources,
     /// Operations that became orders.
     records: Vec<Arc<OperationRecord>>,
-    /// The records that have an id of the framework, by their name.
+    /// The records that have a framework-assigned id, by cluster operation id.
     named: BTreeMap<OperationId, Arc<OperationRecord>>,
-    /// Number of the last order of this ACCEPT.
+    /// Number of orders that this ACCEPT has issued.
     given: u64,
     effects: Vec<Effect>,
 }
@@ -83,8 +87,8 @@ impl State {
         if agent.accepts_operations().is_err() {
             return void(VoidAccept::AGENT_ASTRAY);
         }
-        // Since the offers were made, something may have been thrown away, claimed by a purge, or
-        // guarded for another.
+        // Since the offers were made, resources may have been trashed, claimed by a purge, or
+        // guarded for another principal.
         let mut free = agent.free(&accept.offered);
         free.subtract_all(&agent.leaving_unused());
         let principal = framework.info.principal.as_ref();
@@ -119,7 +123,7 @@ impl State {
         Ok(self.install(accept, &offered, judge.finish()))
     }
 
-    /// Puts what the steps came to in place of what was.
+    /// Stores the result of the steps and builds the response.
     fn install(
         &mut self,
         accept: &Accept,
@@ -134,7 +138,7 @@ impl State {
         self.agents.insert(agent.id.clone(), agent);
         self.frameworks.insert_mut(framework.id.clone(), framework);
         effects.push(Effect::CapacityChanged(accept.agent_id.clone()));
-        // What the operations made goes back without a filter, the rest with one (step 8).
+        // Produced resources return to the allocator without a filter, unused ones with one.
         let mut made = remaining.clone();
         made.subtract_all(offered);
         let mut unused = remaining;
@@ -147,7 +151,7 @@ impl State {
     }
 }
 
-/// What the steps came to.
+/// The result of running all steps.
 struct Judged {
     agent: Arc<Agent>,
     framework: Arc<Framework>,
@@ -174,7 +178,7 @@ impl Judge<'_> {
         Judged { agent, framework, remaining, set_aside, shared, records, effects }
     }
 
-    /// The name of the next order.
+    /// Returns the id of the next order.
     fn next_name(&mut self) -> OperationId {
         self.given += 1;
         OperationId::parse(format!("{}.{}", self.name, self.given))
@@ -182,7 +186,7 @@ impl Judge<'_> {
     }
 }
 
-/// Offers of one agent together; a shared volume may stand in each and is one.
+/// Sums the offers of one agent. A shared volume may appear in several and counts once.
 fn offered(resources: &[Resource]) -> Resources {
     let mut offered = Resources::new();
     for resource in resources {
@@ -194,35 +198,35 @@ fn offered(resources: &[Resource]) -> Resources {
 }
 
 impl VoidAccept {
-    /// The offers do not hold what they say: they are of another time.
+    /// The offers are stale or unknown.
     pub const OFFERS_GONE: Self = Self {
         reason: StatusReason::InvalidOffers,
         state: TaskState::Dropped,
         feedback: FeedbackState::Error,
         message: "the offers are no longer valid",
     };
-    /// The agent is unknown.
+    /// The agent is unknown, unreachable or unregistered.
     pub const AGENT_REMOVED: Self = Self {
         reason: StatusReason::AgentRemoved,
         state: TaskState::Dropped,
         feedback: FeedbackState::Dropped,
         message: "the agent of the offers is gone",
     };
-    /// The agent has gone away since the offers were made.
+    /// The agent has disconnected since the offers were made.
     pub const AGENT_DISCONNECTED: Self = Self {
         reason: StatusReason::AgentDisconnected,
         state: TaskState::Dropped,
         feedback: FeedbackState::Dropped,
         message: "the agent of the offers is disconnected",
     };
-    /// The agent is not to be used.
+    /// The agent is deactivated.
     const AGENT_DEACTIVATED: Self = Self {
         reason: StatusReason::InvalidOffers,
         state: TaskState::Dropped,
         feedback: FeedbackState::Dropped,
         message: "the agent of the offers is deactivated",
     };
-    /// The agent is being emptied.
+    /// The agent is draining or drained.
     const AGENT_DRAINING: Self = Self {
         reason: StatusReason::AgentDraining,
         state: TaskState::Dropped,

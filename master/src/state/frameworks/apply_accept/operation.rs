@@ -1,5 +1,5 @@
-//! An operation of an ACCEPT: it takes from what is left of the offers, and what it makes is
-//! there for the steps after it. Next: `launch.rs`.
+//! Reservation and volume steps of an ACCEPT. Each consumes from the remaining offers, and later
+//! steps can use what it produces.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::state::command::{Effect, FeedbackState, Notice, OperationStatus, limi
 use crate::state::operations::{OperationRecord, describe};
 
 impl Judge<'_> {
-    /// Does it or drops it; only a fault ends the whole.
+    /// Issues one operation or reports its error. Only a fault aborts the ACCEPT.
     pub(super) fn operate(
         &mut self,
         own_id: Option<&OperationId>,
@@ -51,7 +51,7 @@ impl Judge<'_> {
         self.named.get(id).or_else(|| self.state.operations.get(id)).cloned()
     }
 
-    /// Every check, and the step on what is left of the offers.
+    /// Checks an operation and applies it to the remaining offers.
     fn try_operation(
         &mut self,
         own_id: Option<&OperationId>,
@@ -68,7 +68,7 @@ impl Judge<'_> {
         let resized: Vec<Resource> = match &operation {
             Operation::Grow { .. } | Operation::Shrink { .. } => {
                 let made = operation.converted();
-                // The volume's mount and creator are those on record.
+                // Keep the mount and creator of the stored volume.
                 made.into_iter().map(|made| self.as_held(made)).collect()
             }
             Operation::Reserve { .. }
@@ -84,7 +84,8 @@ impl Judge<'_> {
         Ok(operation)
     }
 
-    /// A framework may hold what is another owner's: a shared volume, or what lay under its own.
+    /// Enforces the owner guard. An offer can contain another principal's resources: a shared
+    /// volume, or a reservation that one of the framework's own refined.
     fn check_owner(&self, operation: &Operation) -> Result<(), String> {
         let principal = self.framework.info.principal.as_ref();
         let is_anothers = |taken: &Resource| self.state.guarded_roles.is_anothers(taken, principal);
@@ -115,8 +116,8 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Gives the agent its next order. What was offered holds what it takes, so that the total
-    /// does too; otherwise the books are wrong.
+    /// Issues the agent's next order. The offers contained its inputs, so the agent's total must
+    /// too; a failure here is a fault.
     pub(super) fn order(
         &mut self,
         name: &OperationId,
@@ -142,7 +143,7 @@ impl Judge<'_> {
         Ok(record)
     }
 
-    /// A framework hears of a refusal only when it gave the operation a name (spec §2.4).
+    /// Sends OPERATION_ERROR, but only if the framework gave the operation an id.
     fn refuse(&mut self, own_id: Option<&OperationId>, message: String) {
         let Some(own_id) = own_id else { return };
         self.tell_operation(Some(OperationStatus {
@@ -166,8 +167,8 @@ fn known_name(known: &OperationRecord) -> &str {
     known.own_id.as_ref().map_or("", |own_id| own_id.as_str())
 }
 
-/// Whether two operations ask for the same. On record volumes are as they are stored: how one
-/// is mounted and who made it does not tell them apart (spec §1.6).
+/// Returns whether two operations are equivalent. A record has its volumes in stored form, so their
+/// mount and creator are ignored.
 fn is_same(left: &Operation, right: &Operation) -> bool {
     let sets = |operation: &Operation| {
         let set = |list: &[Resource]| list.iter().collect::<Resources>();

@@ -1,6 +1,6 @@
-//! An ACCEPT of which nothing can be done: what its framework hears of each part. What is on
-//! record under the same name is answered as it stands, so that a repeat does no harm. A pure
-//! query: the leader asks it for offers that it does not know. Next: `../tasks.rs`.
+//! Builds the status updates for an ACCEPT that is void as a whole. A task or operation that
+//! already exists gets its current status, so that a retry does no harm. This is a pure query,
+//! which the leader also uses for unknown offers.
 
 use resources::task::{StatusReason, TaskInfo, TaskState};
 use resources::types::id::{AgentId, FrameworkId, OperationId};
@@ -12,13 +12,13 @@ use crate::state::command::{Effect, FeedbackState, Notice, OperationStatus};
 use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::said_by_master;
 
-/// Why nothing of an ACCEPT can be done.
+/// The reason that a whole ACCEPT is void, and the statuses to send for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VoidAccept {
     pub(super) reason: StatusReason,
-    /// For partition-aware frameworks; TASK_LOST for others.
+    /// The task state for partition-aware frameworks. Others get TASK_LOST.
     pub(super) state: TaskState,
-    /// Of operations with a name.
+    /// The state for operations that have a framework-assigned id.
     pub(super) feedback: FeedbackState,
     pub(super) message: &'static str,
 }
@@ -35,7 +35,7 @@ impl State {
         notices.into_iter().map(|notice| Effect::Tell(id.clone(), Box::new(notice))).collect()
     }
 
-    /// What a framework hears of an ACCEPT when nothing of it can be done.
+    /// Returns the status updates for every step of a void ACCEPT.
     #[must_use]
     pub fn refused_accept(
         &self,

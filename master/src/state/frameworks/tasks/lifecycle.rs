@@ -1,5 +1,5 @@
-//! The beginning and the end of tasks and executors, in the books of their framework and of
-//! their agent at once: both always list the same. Next: `updates.rs`.
+//! Adds, changes and removes tasks and executors, keeping the records of their framework and their
+//! agent consistent.
 
 use std::sync::Arc;
 
@@ -14,8 +14,7 @@ use crate::state::command::{Change, Effect, Notice};
 use crate::state::frameworks::Framework;
 
 impl Framework {
-    /// Takes a new task into its books. Tasks with like names are mostly of one kind, which is
-    /// then kept once.
+    /// Adds a task. Tasks with similar ids usually have the same definition, which is then shared.
     pub(crate) fn add_task(&mut self, row: TaskRow) -> Arc<Task> {
         let mut task = Task::from(row);
         if let Some(sibling) = self.tasks.near(&task.task_id) {
@@ -27,7 +26,7 @@ impl Framework {
         self.tasks.insert(task.task_id.clone(), Arc::clone(&task));
         task
     }
-    /// One more task or executor of it is on this agent.
+    /// Counts one more task or executor on an agent.
     pub(crate) fn arrive(&mut self, agent_id: &AgentId) {
         let count = self.agents.get(agent_id).copied().unwrap_or_default();
         self.agents.insert(agent_id.clone(), count + 1);
@@ -43,14 +42,14 @@ impl Framework {
 }
 
 impl Agent {
-    /// Takes a new task into its books; one that has ended uses nothing.
+    /// Adds a task and, unless it has ended, its resource usage.
     pub(crate) fn add_task(&mut self, task: &Task) {
         self.tasks.insert(task.full_name(), task.launch);
         if !task.is_ended() {
             self.occupy((&task.framework_id, &task.role), &task.resources);
         }
     }
-    /// Takes a new executor into its books.
+    /// Adds an executor and its resource usage.
     pub(crate) fn add_executor(&mut self, executor: Arc<Executor>) {
         self.occupy((&executor.framework_id, &executor.role), &executor.info.resources);
         self.executors.insert_mut(executor.name(), executor);
@@ -58,8 +57,8 @@ impl Agent {
 }
 
 impl State {
-    /// Changes a task. Once it has ended its resources are free, whoever knows of it already.
-    /// Gives the change to tell of, and whether its agent has more that is free.
+    /// Modifies a task and returns the resulting effects, or `None` if it is unknown. A task's
+    /// resources are freed when it ends, without waiting for the acknowledgement.
     pub(crate) fn change_task(
         &mut self,
         name: &TaskName,
@@ -88,8 +87,8 @@ impl State {
         Some(effects)
     }
 
-    /// The end of a task, by the masters' own judgement: its framework is told once, and the
-    /// task is forgotten, because nobody will acknowledge it.
+    /// Ends a task with a master-generated status. That status is sent once and never acknowledged,
+    /// so the task is completed immediately.
     pub(crate) fn end_task(
         &mut self,
         name: &TaskName,
@@ -100,7 +99,7 @@ impl State {
         let Some(framework) = self.framework(&name.framework_id) else { return Vec::new() };
         let Some(task) = framework.tasks.get(&name.task_id) else { return Vec::new() };
         let mut status = if task.is_ended() {
-            // Its agent has said how it ended and knows no more of it.
+            // The agent already reported a terminal state, so send that one.
             task.current_status(wall)
         } else {
             let state = framework.lost_as(state);
@@ -120,7 +119,7 @@ impl State {
         effects
     }
 
-    /// A task that has ended goes to its framework's completed ones.
+    /// Moves an ended task to its framework's completed tasks.
     pub(super) fn forget_task(&mut self, name: &TaskName) {
         let Some(framework) = self.frameworks.get_mut(&name.framework_id).map(Arc::make_mut) else {
             return;
@@ -135,7 +134,7 @@ impl State {
         }
     }
 
-    /// An executor has ended: what it used itself is free. Says whether it was known.
+    /// Removes an executor and frees its own resources. Returns whether it existed.
     pub(crate) fn remove_executor(&mut self, agent_id: &AgentId, name: &ExecutorName) -> bool {
         let Some(agent) = self.agent_mut(agent_id) else { return false };
         let Some(executor) = agent.executors.get(name).cloned() else { return false };
@@ -147,7 +146,7 @@ impl State {
         true
     }
 
-    /// An agent goes on under another id, and with it what runs there.
+    /// Moves an agent's tasks and executors to its new id.
     pub(crate) fn move_tasks(&mut self, agent: &Agent, old: &AgentId, new: &AgentId) {
         let move_one = |framework: &mut Framework| {
             framework.leave(old);

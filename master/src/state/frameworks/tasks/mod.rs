@@ -1,8 +1,10 @@
-//! Tasks: what is on record of each from its launch until its end is acknowledged, and what
-//! their framework hears of them. How they are kept is in `tasks/record.rs`; how they change, in
-//! `tasks/updates.rs` (what agents and frameworks say) and `tasks/lives.rs` (beginning and end).
-//! `tasks/stopping.rs` and `tasks/release.rs` keep resources in use until their user has ended.
-//! Next: `tasks/record.rs`.
+//! Task records, from launch until the terminal status is acknowledged. A completed task then moves
+//! to its framework's history, which keeps the last `limits::COMPLETED_TASKS_MAX`.
+//!
+//! - `record/`: the compact in-memory form of a task
+//! - `lifecycle.rs`: adds, changes and removes tasks and executors
+//! - `updates.rs`: status updates, acknowledgements and kills
+//! - `stopping.rs`, `release.rs`: keep resources in use until their process has ended
 
 mod lifecycle;
 mod record;
@@ -27,16 +29,16 @@ pub(crate) use self::release::launched;
 pub use self::stopping::{Hold, Process, Stopping, StoppingTable};
 pub(crate) use self::updates::once_per_agent;
 
-/// A task of a framework: its id is the framework's own.
+/// The cluster-wide name of a task. Task ids are unique only within a framework.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TaskName {
-    /// Whose it is.
+    /// The task's framework.
     pub framework_id: FrameworkId,
-    /// Which.
+    /// The framework-assigned task id.
     pub task_id: TaskId,
 }
 
-/// In the order of the names: no id holds a zero.
+/// The byte order matches `Ord`, because no id contains a zero byte.
 impl TrieKey for TaskName {
     type Bytes<'a> = Vec<u8>;
     fn bytes(&self) -> Vec<u8> {
@@ -50,31 +52,31 @@ impl fmt::Display for TaskName {
     }
 }
 
-/// The end of a task is asked for, until it comes.
+/// A kill request, which is resent until the task ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KillRequest {
-    /// How long it may take to end by itself; its own policy when none.
+    /// The kill grace period. `None` uses the task's kill policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<Duration>,
 }
 
 impl Task {
-    /// Its name in the cluster.
+    /// Returns the task's cluster-wide name.
     #[must_use]
     pub fn full_name(&self) -> TaskName {
         TaskName { framework_id: self.framework_id.clone(), task_id: self.task_id.clone() }
     }
-    /// Whether it uses its resources no longer.
+    /// Returns whether the task is in a terminal state.
     #[must_use]
     pub const fn is_ended(&self) -> bool {
         self.state.is_terminal()
     }
-    /// Whether its agent is away, and it may run.
+    /// Returns whether the task is TASK_UNREACHABLE. It may still be running.
     #[must_use]
     pub fn is_unreachable(&self) -> bool {
         self.state == TaskState::Unreachable
     }
-    /// Who runs it: a command's executor bears the name of the task.
+    /// Returns the name of the task's executor. A command executor has the id of its task.
     #[must_use]
     pub fn executor_name(&self) -> ExecutorName {
         let command = || ExecutorId::of_command(&self.task_id);
@@ -83,13 +85,12 @@ impl Task {
             executor_id: self.executor_id.clone().unwrap_or_else(command),
         }
     }
-    /// Where it stands for its framework: what that was told last, or that it is staged.
+    /// Returns the state last sent to the framework, or the task's own state if none was sent.
     #[must_use]
     pub fn known_state(&self) -> TaskState {
         self.status().map_or(self.state, |status| status.state)
     }
-    /// The answer to whoever asks where it stands (spec §4.5, RECONCILE): not to be
-    /// acknowledged.
+    /// Builds the status for a RECONCILE call. It has no UUID and is not acknowledged.
     #[must_use]
     pub fn current_status(&self, wall: Timestamp) -> TaskStatus {
         let known = self.status();
@@ -120,12 +121,12 @@ impl fmt::Display for Task {
     }
 }
 
-/// An executor that tasks run in, other than a command's own.
+/// An executor other than a command executor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Executor {
-    /// Whose it is.
+    /// The executor's framework.
     pub framework_id: FrameworkId,
-    /// What its framework says of it, and what it uses itself.
+    /// The executor's definition, including its own resources.
     pub info: ExecutorInfo,
     /// The role that its resources are allocated to.
     pub role: Role,
@@ -134,7 +135,7 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// Its name on its agent.
+    /// Returns the executor's name, which is unique on its agent.
     #[must_use]
     pub fn name(&self) -> ExecutorName {
         let executor_id = self.info.executor_id.clone();
@@ -142,7 +143,7 @@ impl Executor {
     }
 }
 
-/// The leader's own word on a task: one-shot, without a name.
+/// Builds a master-generated task status. It has no UUID and is sent only once.
 #[must_use]
 pub fn said_by_master(
     (task_id, state): (TaskId, TaskState),

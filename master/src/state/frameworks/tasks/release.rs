@@ -30,14 +30,15 @@ impl Task {
 }
 
 impl State {
-    /// Whether resources stay in use until their agent confirms the end of their user.
+    /// Returns whether resources stay in use until their agent confirms that their user has ended.
     #[must_use]
     pub const fn defers_release(&self) -> bool {
         self.level >= level::HARDENING
     }
 
-    /// Entries for the executors and live tasks of an agent's frameworks that `wanted` selects.
-    /// The caller drops their records, then passes the entries to [`Self::stop_processes`].
+    /// Returns stopping entries for an agent's executors and live tasks whose framework `wanted`
+    /// selects. The caller drops their records, then passes the entries to
+    /// [`Self::stop_processes`].
     pub(crate) fn processes_on(
         &self,
         agent_id: &AgentId,
@@ -89,7 +90,7 @@ impl State {
         effects
     }
 
-    /// The agent has confirmed that a process is gone.
+    /// Frees the resources of a stopping process whose end the agent has confirmed.
     pub(crate) fn confirm_end(&mut self, agent_id: &AgentId, process: &Process) -> Vec<Effect> {
         if self.agent(agent_id).is_none_or(|agent| !agent.stopping.contains_key(process)) {
             return Vec::new();
@@ -100,8 +101,8 @@ impl State {
         cleanup.into_iter().chain([Effect::CapacityChanged(agent_id.clone())]).collect()
     }
 
-    /// The instruction that makes an agent forget a removed framework. The agent stops reporting
-    /// that framework's tasks, so the instruction waits until all of them have ended.
+    /// Returns the instruction that makes an agent forget a removed framework. The agent then stops
+    /// reporting that framework's tasks, so the instruction waits until all of them have ended.
     #[must_use]
     pub fn framework_shutdown(&self, agent_id: &AgentId, id: &FrameworkId) -> Option<Instruction> {
         let is_awaited = self.agent(agent_id).is_some_and(|agent| agent.has_stopping_of(id));
@@ -131,7 +132,7 @@ impl State {
         let volumes: Vec<Resource> = volumes.cloned().collect();
         let (agent_id, executor_name) = (task.agent_id.clone(), task.executor_name());
         let executor = self.agent(&agent_id)?.executors.get(&executor_name)?;
-        // An executor that was launched after the task only shares the name of the task's own.
+        // An executor that was launched after the task merely reuses the id of the task's executor.
         let is_custom = executor.launch <= task.launch && !is_default_executor(&executor.info.wire);
         if volumes.is_empty() || task.executor_id.is_none() || !is_custom {
             return None;
@@ -162,15 +163,15 @@ impl State {
         Some(Effect::Instruct(agent_id.clone(), Box::new(process.stop())))
     }
 
-    /// Whether a launch counts as failed only because a reconciliation discarded its outcome, so
-    /// that it may be running. `adopts` is set from then until the agent's next confirmation.
+    /// Returns whether a launch failed only because a reconciliation discarded its outcome, so that
+    /// it may be running. `Agent::adopted` is set from then until the agent's next confirmation.
     pub(crate) fn may_have_run(&self, record: &OperationRecord) -> bool {
         let agent = self.agent(&record.agent_id);
         record.state == OperationState::Failed
             && agent.is_some_and(|it| it.adopts.is_some() && record.seq <= it.confirmed_seq)
     }
 
-    /// Frees what stopping processes were to get by a launch that failed.
+    /// Frees the resources that a failed launch had allocated to stopping processes.
     pub(crate) fn release_failed_launch(
         &mut self,
         agent_id: &AgentId,
@@ -196,7 +197,7 @@ impl State {
     }
 }
 
-/// The processes that a launch starts or joins.
+/// Returns the processes that a launch starts or joins.
 pub(crate) fn launched(launch: &Launch) -> impl Iterator<Item = Process> {
     let framework_id = || launch.framework_id.clone();
     let executor = ExecutorName { framework_id: framework_id(), executor_id: launch.executor_id() };

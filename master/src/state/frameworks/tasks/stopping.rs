@@ -1,6 +1,6 @@
-//! Processes that the master has given up, or never knew, and whose end their agent has not
-//! confirmed yet. Their resources stay in use, so no volume or port has two users at once. This
-//! file holds an agent's table of them; `release.rs` decides when entries come and go.
+//! An agent's table of processes that the master has removed, or never knew, and whose end the
+//! agent has not confirmed yet. Their resources stay in use, so that no volume or port has two
+//! users at once. `release.rs` decides when entries are added and removed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::TaskName;
 use crate::state::agents::Agent;
 
-/// A process, named by the message with which its agent confirms its end.
+/// A task or executor, distinguished by how its agent confirms its end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Process {
     /// A command, or a task whose executor is unknown. It ends with a terminal status.
@@ -47,8 +47,8 @@ impl Process {
         }
     }
 
-    /// The instruction that ends it. Unlike `ShutDownFramework`, both kinds make an agent of any
-    /// version report the end.
+    /// Returns the instruction that stops the process. Unlike `ShutDownFramework`, both kinds make
+    /// an agent of any version report the end.
     pub(super) fn stop(&self) -> Instruction {
         match self.clone() {
             Self::Task(TaskName { framework_id, task_id }) => {
@@ -89,21 +89,21 @@ pub struct Hold {
     pub launch: Seq,
     /// The role that they are allocated to.
     pub role: Role,
-    /// In unallocated form.
+    /// The resources, without allocation info.
     pub resources: Arc<[Resource]>,
 }
 
-/// The stopping processes of an agent. It takes one word while it is empty, as it nearly always is.
+/// The stopping processes of an agent. The table is nearly always empty, and then takes 8 bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoppingTable(Option<Box<Trie<Process, Arc<Stopping>>>>);
 
 impl StoppingTable {
-    /// Whether no process is stopping.
+    /// Returns whether no process is stopping.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_none()
     }
-    /// All entries, ordered by framework.
+    /// Returns all entries, ordered by framework.
     pub fn iter(&self) -> impl Iterator<Item = (&Process, &Stopping)> {
         self.0.iter().flat_map(|table| table.iter()).map(|(process, entry)| (process, &**entry))
     }
@@ -131,13 +131,13 @@ impl StoppingTable {
 }
 
 impl Agent {
-    /// Whether a process runs here whose resources the log does not know.
+    /// Returns whether the agent runs a process whose resources the log does not know.
     #[must_use]
     pub fn has_unknown_processes(&self) -> bool {
         self.stopping.values().any(|entry| entry.holds.is_empty())
     }
 
-    /// All volumes and ports while such a process runs, and otherwise nothing.
+    /// Returns all volumes and ports while an unknown process runs, and otherwise nothing.
     pub(crate) fn possibly_used(&self) -> Resources {
         if !self.has_unknown_processes() {
             return Resources::new();
@@ -145,24 +145,24 @@ impl Agent {
         self.total.filter(|resource| resource.is_persistent_volume() || resource.name == "ports")
     }
 
-    /// Cluster time of the oldest unanswered request to end a process.
+    /// Returns the cluster time of the oldest unanswered stop request.
     #[must_use]
     pub fn stopping_since(&self) -> Option<Timestamp> {
         self.stopping.values().filter_map(|entry| entry.asked_at).min()
     }
 
-    /// Whether this process was asked to end and has not.
+    /// Returns whether this process was asked to stop and has not ended.
     pub(crate) fn is_stopping(&self, process: &Process) -> bool {
         self.stopping.get(process).is_some_and(|entry| entry.asked_at.is_some())
     }
 
-    /// Whether the end of any process of this framework is awaited.
+    /// Returns whether any process of this framework has an entry.
     pub(super) fn has_stopping_of(&self, id: &FrameworkId) -> bool {
         let prefix = [id.as_str().as_bytes(), &[0]].concat();
         self.stopping.0.as_ref().is_some_and(|table| table.starting_with(&prefix).next().is_some())
     }
 
-    /// The tasks of all stopping processes, each with its resources if they are known.
+    /// Returns the tasks of all stopping processes, each with its resources if they are known.
     pub(crate) fn stopping_tasks(&self) -> impl Iterator<Item = (TaskName, Option<&[Resource]>)> {
         self.stopping.iter().flat_map(|(process, entry)| {
             let unknown = match process {
@@ -178,8 +178,8 @@ impl Agent {
         })
     }
 
-    /// Adds an entry, or extends the one that the process has. Its resources are in use from now
-    /// on, so the caller has vacated them before.
+    /// Adds an entry, or extends the existing one. This marks its resources as used, so the caller
+    /// must have released them first.
     pub(crate) fn add_stopping(&mut self, process: Process, entry: Stopping) {
         for hold in &entry.holds {
             self.occupy((process.framework_id(), &hold.role), &hold.resources);

@@ -1,5 +1,5 @@
-//! What agents say of tasks, what frameworks acknowledge, and whose end they ask for (spec
-//! §4.5, §7.9). Next: `../judge.rs`.
+//! Task status updates from agents, and acknowledgements and kills from frameworks. See
+//! docs/reference/scheduler-api.md.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl State {
         exited: &[ExecutorExit],
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         if !self.known_agent(agent_id)?.is_counted() {
-            // It says all of it again when it is back.
+            // The agent resends its updates after it re-registers.
             return Err(Rejection::UnknownAgent { agent_id: agent_id.clone() });
         }
         let mut effects = Vec::new();
@@ -48,7 +48,7 @@ impl State {
         let framework_id = &update.framework_id;
         let task_id = &update.status.task_id;
         match self.task(framework_id, task_id) {
-            // An id may be used again elsewhere, once its task is forgotten.
+            // The id of a completed task may be reused on another agent.
             Some(task) if task.agent_id == *agent_id => {}
             Some(_) | None => return self.update_stranger(agent_id, update),
         }
@@ -56,13 +56,13 @@ impl State {
         let mut status = update.status.clone();
         status.agent_id.get_or_insert_with(|| agent_id.clone());
         let mut effects = self.report_task(&name, |task| {
-            // Nothing follows the end: words that were on their way before it change no state.
+            // A terminal state is final: delayed earlier updates do not change it.
             if !task.is_ended() || update.latest.is_terminal() {
                 task.state = update.latest;
             }
             task.tell(&status);
         });
-        // Without a name it will not be acknowledged.
+        // An update without a UUID is never acknowledged.
         if status.uuid.is_none() && status.state.is_terminal() {
             self.forget_task(&name);
         }
@@ -70,8 +70,8 @@ impl State {
         effects
     }
 
-    /// A word on a task that is not on record: its agent may forget the word, and must end the
-    /// task if it still runs.
+    /// Handles an update for an unknown task: acknowledges it, and kills the task if it is still
+    /// running.
     fn update_stranger(&mut self, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Effect> {
         let instructions = self.answer_stranger(agent_id, update);
         let mut effects: Vec<Effect> =
@@ -82,7 +82,7 @@ impl State {
         effects
     }
 
-    /// The stopping task whose end this update confirms, if any.
+    /// Returns the stopping task whose end this update confirms, if any.
     #[must_use]
     pub fn ended_by(&self, agent_id: &AgentId, update: &StatusUpdate) -> Option<Process> {
         let (framework_id, task_id) = (update.framework_id.clone(), update.status.task_id.clone());
@@ -91,7 +91,7 @@ impl State {
         (is_awaited && update.latest.is_terminal()).then_some(process)
     }
 
-    /// The instructions that answer an update of a task that is not on record.
+    /// Returns the instructions that answer an update for an unknown task.
     pub fn answer_stranger(
         &self,
         agent_id: &AgentId,
@@ -114,7 +114,7 @@ impl State {
         acknowledge.into_iter().chain(end)
     }
 
-    /// The framework has a status of a task. When it is the last there is, the task is forgotten.
+    /// Forwards an acknowledgement to the agent, and completes the task if the status was terminal.
     pub(crate) fn acknowledge_task(
         &mut self,
         framework_id: &FrameworkId,
@@ -137,7 +137,7 @@ impl State {
         (Response::Done, vec![Effect::Instruct(agent_id, Box::new(asked))])
     }
 
-    /// Asks for the end of a task; a task that has ended or is unknown needs none.
+    /// Records and sends a kill request. Does nothing if the task has ended or is unknown.
     pub(crate) fn kill(
         &mut self,
         framework_id: &FrameworkId,
@@ -155,7 +155,8 @@ impl State {
         (Response::Done, vec![Effect::Instruct(agent_id, Box::new(asked))])
     }
 
-    /// Tasks that ended before their order reached their agent: it left, and is back.
+    /// Returns kills for tasks that were ended while their launch was pending, for example because
+    /// the agent unregistered. The agent still starts them when it returns.
     fn forgotten_launches(&self, agent: &Agent) -> impl Iterator<Item = Instruction> {
         let launches = agent.pending.values().filter_map(|record| match &record.operation {
             Operation::Launch(launch) if !record.is_settled() => Some((record.seq, launch)),
@@ -180,7 +181,7 @@ impl State {
         })
     }
 
-    /// What is asked of an agent beside its orders, as far as the log knows of it.
+    /// Returns the instructions that the state implies for an agent, apart from its orders.
     pub(crate) fn asked_of(&self, agent: &Agent) -> Vec<Instruction> {
         let tasks = agent.tasks.keys().filter_map(|name| {
             let task = self.task(&name.framework_id, &name.task_id)?;
@@ -211,7 +212,7 @@ impl State {
     }
 }
 
-/// What is free on an agent is said to have changed once, after everything else.
+/// Deduplicates `CapacityChanged` effects and moves them to the end.
 pub(crate) fn once_per_agent(effects: Vec<Effect>) -> Vec<Effect> {
     let (mut kept, mut changed) = (Vec::with_capacity(effects.len()), BTreeSet::new());
     for effect in effects {

@@ -1,5 +1,5 @@
-//! Leases: a reservation with a time to live is given back unless it is renewed. A warning always
-//! comes first, and no lease ever costs a volume or a task. Next: `purges.rs`.
+//! Leases: a reservation with a time to live is unreserved unless it is renewed. A warning always
+//! comes first, and expiry never destroys a volume or kills a task.
 
 use std::time::Duration;
 
@@ -17,15 +17,15 @@ use crate::state::command::rejection::Rejection;
 use crate::state::command::{Effect, Response, level};
 use crate::state::{Moment, State};
 
-/// The warning comes when one of so many parts of the time to live is left.
+/// The warning is issued when `1 / NOTICE_PARTS` of the time to live is left.
 const NOTICE_PARTS: u32 = 5;
 
-/// Until when a reservation lives.
+/// The lease of a reservation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// Cluster time of its end.
+    /// Cluster time at which the lease expires.
     pub until: Timestamp,
-    /// How long before the end it is warned of; none once that is done.
+    /// How long before expiry to warn. `None` once the warning was issued.
     notice: Option<Duration>,
     /// Set from `level::HARDENING` on when it has run out: the reservation is no longer offered.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -33,25 +33,25 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Whether its time is over. It is not before its warning went out.
+    /// Returns whether the lease has expired, which it cannot before its warning.
     pub(crate) fn has_run_out(&self, now: Timestamp) -> bool {
         self.notice.is_none() && self.until <= now
     }
 }
 
-/// A reservation is about to expire.
+/// A warning that a reservation is about to expire.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Warning {
-    /// Where.
+    /// The agent that has the reservation.
     pub agent_id: AgentId,
-    /// Which.
+    /// The reservation's stack.
     pub stack: Stack,
     /// Cluster time that is left to renew it.
     pub left: Duration,
 }
 
 impl Warning {
-    /// The name of the reservation.
+    /// Returns the reservation's id.
     #[must_use]
     pub fn reservation_id(&self) -> ReservationId {
         reservation_id(&self.agent_id, &self.stack)
@@ -59,13 +59,13 @@ impl Warning {
 }
 
 impl Agent {
-    /// The lease of a reservation, if it has one.
+    /// Returns the lease of a reservation, if it has one.
     #[must_use]
     pub fn lease(&self, stack: &Stack) -> Option<&Lease> {
         self.tenure.leases.get(stack)
     }
 
-    /// Begins the time to live of a reservation anew, if it has one.
+    /// Restarts the lease of a reservation that has a time to live.
     pub(super) fn renew_lease(&mut self, stack: &Stack, now: Timestamp) {
         if let Ok(Some(ttl)) = lease::ttl(stack) {
             let lease =
@@ -74,13 +74,13 @@ impl Agent {
         }
     }
 
-    /// A warning went out. However late that was, the whole notice is left.
+    /// Records the warning. The full notice period starts now, however late the warning was.
     pub(super) fn warned(&mut self, stack: Stack, notice: Duration, now: Timestamp) {
         let lease = Lease { until: now + notice, notice: None, is_expired: false };
         self.tenure.leases.insert_mut(stack, lease);
     }
 
-    /// The resources of expired leases, without those that another role has refined.
+    /// Returns the resources of expired leases, except those that another role has refined.
     pub(crate) fn expired(&self) -> Resources {
         let expired = self.tenure.leases.iter().filter(|(_, lease)| lease.is_expired);
         expired.flat_map(|(stack, _)| self.leased(stack)).collect()
@@ -90,7 +90,7 @@ impl Agent {
         self.under(stack).filter(move |held| held.reservations == *stack)
     }
 
-    /// What leases ask for at `now`.
+    /// Returns the lease steps that are due at `now`.
     pub(super) fn lease_steps(&self, now: Timestamp, level: u32) -> impl Iterator<Item = Step> {
         let leases = self.tenure.leases.iter();
         let due = leases.filter(move |(_, it)| it.until <= now + it.notice.unwrap_or_default());
@@ -100,7 +100,7 @@ impl Agent {
             None => {
                 let expires = level >= level::HARDENING && !lease.is_expired;
                 let mut steps = Vec::from_iter(expires.then(|| Step::Expire(stack.clone())));
-                // Data is of no use without the processors and memory that were kept beside it.
+                // Keep the whole reservation while it has a volume, which needs its CPU and memory.
                 if !self.under(stack).any(Resource::is_persistent_volume) {
                     let orders = self.leased(stack).filter_map(|held| self.release(held));
                     steps.extend(orders.map(Step::Order));
@@ -112,7 +112,7 @@ impl Agent {
 }
 
 impl State {
-    /// Renews the reservations of these resources, all or none; also on an agent that is away.
+    /// Renews the reservations of these resources, all or none. The agent may be absent.
     pub(crate) fn renew(
         &mut self,
         now: Moment,

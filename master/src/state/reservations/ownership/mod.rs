@@ -1,7 +1,10 @@
-//! On which terms an agent's reservations and volumes are held: which framework made each, until
-//! when it lives, which purge has claimed it. The terms follow every order, so that none outlives
-//! its object and meets a later one of the same name. Reading order: `tenure/leases.rs`,
-//! `tenure/purges.rs`, `tenure/reclaim.rs` (how both give things back).
+//! Ownership of an agent's reservations and volumes: the framework that made each, its lease, and
+//! the purges that claim it. Every order updates these entries, so that none outlives its object
+//! and attaches to a later one with the same name.
+//!
+//! - `leases.rs`: reservations with a time to live
+//! - `purges.rs`: bulk removal by role, framework or label
+//! - `reclaim.rs`: issues the orders that leases and purges need
 
 pub mod leases;
 pub mod purges;
@@ -22,21 +25,21 @@ use super::safeguards::{Safeguard, VolumeName, name_of};
 use crate::state::agents::Agent;
 use crate::state::operations::Stamp;
 
-/// The terms of one agent. What an operator made for ever has no entry anywhere.
+/// The ownership data of one agent. An operator's plain, permanent reservation has no entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Tenure {
-    /// Reservations that one framework made, and to which nobody else has added.
+    /// Reservations that one framework made and no other caller has added to.
     pub(crate) reservers: PersistentMap<Stack, FrameworkId>,
     /// Volumes that frameworks created.
     pub(crate) creators: PersistentMap<VolumeName, FrameworkId>,
     pub(crate) leases: PersistentMap<Stack, Lease>,
     pub(crate) claims: PersistentMap<PurgeId, Claim>,
-    /// Protected and trashed volumes. Snapshots have them in the agent's own row.
+    /// Protected and trashed volumes. Snapshots store them in the agent's own row.
     pub(crate) safeguards: PersistentMap<VolumeName, Safeguard>,
 }
 
 impl Agent {
-    /// The framework that created a volume, or that alone made the reservation of anything else.
+    /// Returns the framework that created a volume, or that alone reserved any other resource.
     #[must_use]
     pub fn maker(&self, resource: &Resource) -> Option<&FrameworkId> {
         match name_of(resource) {
@@ -45,14 +48,14 @@ impl Agent {
         }
     }
 
-    /// The framework that alone made a reservation.
+    /// Returns the framework that alone made a reservation.
     #[must_use]
     pub fn reserver(&self, stack: &Stack) -> Option<&FrameworkId> {
         self.tenure.reservers.get(stack)
     }
 
-    /// What a reservation and its refinements hold, volumes last. Passes by the agent's other
-    /// volumes, and by nothing else.
+    /// Returns the resources of a reservation and its refinements, volumes last. Scans all of the
+    /// agent's volumes, but no other unrelated entries.
     fn under<'a>(&'a self, stack: &'a Stack) -> impl Iterator<Item = &'a Resource> {
         let mut seen = BTreeSet::new();
         let kinds = self.base.iter().filter(move |declared| seen.insert(&declared.name));
@@ -64,7 +67,7 @@ impl Agent {
         self.under(stack).next().is_some()
     }
 
-    /// The stacks for which [`Self::holds`] is false, found in one pass over the volumes.
+    /// Returns the stacks that have no resources, in one pass over the volumes.
     fn vacant<'a>(&self, stacks: impl Iterator<Item = &'a Stack>) -> BTreeSet<Stack> {
         let mut vacant: BTreeMap<&[Reservation], &Stack> =
             stacks.map(|stack| (&stack[..], stack)).collect();
@@ -88,7 +91,7 @@ impl Agent {
         vacant.into_values().cloned().collect()
     }
 
-    /// The reservations that a framework's operation is about to begin.
+    /// Returns the reservations that a framework's operation would newly create.
     pub(crate) fn begun_by(&self, stamp: &Stamp<'_>, operation: &Operation) -> BTreeSet<Stack> {
         let (Some(_), Operation::Reserve { resources, .. }) = (stamp.framework, operation) else {
             return BTreeSet::new();
@@ -96,7 +99,7 @@ impl Agent {
         self.vacant(resources.iter().map(|resource| &resource.reservations))
     }
 
-    /// Follows an order that the total has just taken.
+    /// Updates owners, leases and claims for an order that was just applied to the total.
     pub(crate) fn follow_terms(
         &mut self,
         stamp: &Stamp<'_>,
@@ -110,7 +113,8 @@ impl Agent {
                 self.forget_ended(source);
                 for stack in resources.iter().map(|resource| &resource.reservations) {
                     self.renew_lease(stack, stamp.now.clock);
-                    // What is refined is wanted too, and a move may have laid it just now.
+                    // Also renew the reservations that this one refines, which a move may have just
+                    // created.
                     for depth in 1..stack.len() {
                         self.renew_lease(&stack[..depth].to_vec().into(), stamp.now.clock);
                     }
@@ -134,7 +138,7 @@ impl Agent {
         }
     }
 
-    /// Drops the terms of those reservations of which these resources were the last.
+    /// Drops the owner and lease of each reservation that taking these resources emptied.
     fn forget_ended(&mut self, taken: &[Resource]) {
         self.forget_creators(taken);
         let has_terms =

@@ -1,7 +1,8 @@
-//! Purges: everything of a role, of a framework or with some labels is destroyed and unreserved as
-//! one job. A purge claims what is there when it is committed, and never anything made later. The
-//! claims stand with their agents, so that they wait for one that is away and go with one that is
-//! gone; a purge runs as long as it has any. Next: `reclaim.rs`.
+//! Purges destroy and unreserve everything of a role, a framework or a label set as one job. A
+//! purge claims what exists when it is committed, and never anything made later.
+//!
+//! Claims are stored with their agents, so they wait for an absent agent and disappear with a gone
+//! one. A purge runs until it has no claims left.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,7 +22,7 @@ use crate::state::command::{Change, Effect, Response, limits};
 use crate::state::reservations::safeguards::{Guard, name_of};
 use crate::state::{Moment, State};
 
-/// Number of a purge, from 1.
+/// Sequence number of a purge, from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PurgeId(pub u64);
@@ -32,14 +33,15 @@ impl fmt::Display for PurgeId {
     }
 }
 
-/// What a purge is about. Of a stack only the top counts: a refinement is another role's.
+/// Selects the resources of a purge. Only the top of a reservation stack counts, because a
+/// refinement belongs to another role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scope {
-    /// What is reserved for this role.
+    /// Resources reserved for this role.
     Role(Role),
-    /// What this framework made.
+    /// Reservations and volumes that this framework made.
     Framework(FrameworkId),
-    /// What is reserved with all of these labels; one without a value stands for any.
+    /// Resources reserved with all of these labels. A label without a value matches any value.
     Labels(Vec<Label>),
 }
 
@@ -59,28 +61,28 @@ impl fmt::Display for Scope {
     }
 }
 
-/// A purge, while it runs and for some time after.
+/// The record of a running or recently ended purge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Purge {
-    /// Its number.
+    /// The purge's id.
     pub id: PurgeId,
-    /// What it is about.
+    /// The resources that the purge selects.
     pub scope: Scope,
-    /// Who asked; its operations are in that name.
+    /// The principal that started the purge, in whose name its operations run.
     pub principal: Option<Principal>,
-    /// Wall time of its beginning, for display.
+    /// Wall time of its start, for display.
     pub started_at: Timestamp,
-    /// Volumes that it has ordered to be destroyed.
+    /// Number of DESTROY orders issued.
     pub destroyed: u64,
-    /// Resources that it has ordered to be unreserved.
+    /// Number of UNRESERVE orders issued.
     pub unreserved: u64,
-    /// Volumes that it spared at its beginning.
+    /// Number of volumes that were skipped at the start.
     pub kept: u64,
-    /// Whether it was stopped before its end.
+    /// Whether the purge was cancelled.
     pub is_cancelled: bool,
 }
 
-/// What a purge has still to do on one agent.
+/// The remaining work of a purge on one agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) scope: Arc<Scope>,
@@ -89,12 +91,12 @@ pub(crate) struct Claim {
     pub(crate) last_order: Seq,
 }
 
-/// Why a purge leaves a volume alone, with the disk under it.
+/// The reason that a purge skips a volume and its disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Spared {
-    /// It is protected, or can still be restored.
+    /// The volume is protected or in the trash.
     Guarded(Guard),
-    /// Its directory is missing: the data may be somewhere else.
+    /// The volume's directory is missing, so its data may be elsewhere.
     Unavailable,
 }
 
@@ -108,12 +110,12 @@ impl fmt::Display for Spared {
 }
 
 impl Agent {
-    /// The volumes and dynamically reserved resources of a scope.
+    /// Returns the volumes and dynamically reserved resources in a scope.
     pub fn within<'a>(&'a self, scope: &Scope) -> impl Iterator<Item = &'a Resource> {
         self.total.iter().filter(|resource| self.is_within(scope, resource))
     }
 
-    /// Whether a resource is one of them, or would be if it were there.
+    /// Returns whether a resource matches a scope, whether or not the agent has it.
     #[must_use]
     pub fn is_within(&self, scope: &Scope, resource: &Resource) -> bool {
         let Some(top) = resource.reservations.last() else { return false };
@@ -129,7 +131,7 @@ impl Agent {
             }
     }
 
-    /// Why no purge takes a resource, if none does.
+    /// Returns the reason that purges skip a resource, if any.
     #[must_use]
     pub fn spared(&self, resource: &Resource) -> Option<Spared> {
         if let Some(safeguard) = self.safeguard(resource) {
@@ -140,13 +142,13 @@ impl Agent {
         unavailable.any(|other| other == name).then_some(Spared::Unavailable)
     }
 
-    /// Purges that run here, each with what it has not ordered away yet.
+    /// Returns the purges running on this agent, each with the resources that it has yet to remove.
     pub fn claims(&self) -> impl Iterator<Item = (PurgeId, &Resources)> {
         self.tenure.claims.iter().map(|(id, claim)| (*id, &claim.left))
     }
 
-    /// What an order takes is claimed no longer, whoever gave it: it is gone, or somebody wants it
-    /// after all. The disk of a claimed volume that is destroyed is claimed in its place.
+    /// Releases claims on the inputs of any order: they are either removed or wanted again. When a
+    /// claimed volume is destroyed, its disk is claimed instead.
     pub(super) fn follow_claims(&mut self, order: &Operation) {
         if self.tenure.claims.is_empty() {
             return;
@@ -154,7 +156,8 @@ impl Agent {
         match order {
             Operation::Destroy { volumes } => self.claim_disks_of(volumes),
             Operation::Create { volumes } => {
-                // A claim on the same name is one on a volume that its agent failed to make.
+                // An existing claim with this volume id is for a volume that the agent failed to
+                // create.
                 self.unclaim(volumes);
                 self.unclaim(&order.consumed());
             }
@@ -166,12 +169,12 @@ impl Agent {
         }
     }
 
-    /// Takes resources out of every purge.
+    /// Removes resources from all claims.
     pub(crate) fn unclaim(&mut self, resources: &[Resource]) {
         self.change_claims(|_, claim| resources.iter().for_each(|one| claim.left.subtract(one)));
     }
 
-    /// These volumes are no more.
+    /// Replaces the claims on removed volumes with claims on their disks, if those are in scope.
     pub(super) fn claim_disks_of(&mut self, volumes: &[Resource]) {
         self.change_claims(|agent, claim| {
             for volume in volumes {
@@ -193,7 +196,7 @@ impl Agent {
         self.tenure.claims = changed.collect();
     }
 
-    /// What a purge can do here now.
+    /// Returns the steps that a purge can take on this agent now.
     pub(super) fn purge_steps(&self, id: PurgeId) -> impl Iterator<Item = Step> {
         let claim = self.tenure.claims.get(&id).filter(|_| self.accepts_operations().is_ok());
         let is_over =
@@ -209,18 +212,18 @@ impl Agent {
 }
 
 impl State {
-    /// Purges that run or have ended lately, oldest first.
+    /// Returns running and recently ended purges, oldest first.
     pub fn purges(&self) -> impl Iterator<Item = &Purge> {
         self.purges.values()
     }
 
-    /// One of them.
+    /// Looks up a purge by id.
     #[must_use]
     pub fn purge(&self, id: PurgeId) -> Option<&Purge> {
         self.purges.get(&id)
     }
 
-    /// Begins a purge. Passes by everything that any agent holds, once.
+    /// Starts a purge. Scans the resources of all agents once.
     pub(crate) fn start_purge(
         &mut self,
         now: Moment,
@@ -259,7 +262,7 @@ impl State {
         (Response::Purging { purge_id: id }, effects)
     }
 
-    /// Lets go of what a purge has not ordered away yet. One that has ended is left as it is.
+    /// Cancels a purge by releasing its remaining claims. Does nothing if it has ended.
     pub(crate) fn cancel_purge(&mut self, id: PurgeId) -> (Response, Vec<Effect>) {
         let claimed = self.agents().filter(|agent| agent.tenure.claims.contains_key(&id));
         let claimed: Vec<AgentId> = claimed.map(|agent| agent.id.clone()).collect();

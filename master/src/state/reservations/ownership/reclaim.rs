@@ -1,6 +1,6 @@
-//! Giving back what leases and purges ask for, by ordinary operations. The leader only says "look
-//! at this agent"; what is due follows from the state and its clock, so that a late or repeated
-//! look does no harm and a new leader needs to know nothing. Next: `../operations.rs`.
+//! Reclaims resources for leases and purges with ordinary operations. The leader's command names
+//! only the agent; the due steps follow from the state and its clock. A late or repeated command
+//! therefore does no harm, and a new leader needs no further state.
 
 use std::slice;
 use std::time::Duration;
@@ -22,27 +22,29 @@ use crate::state::command::limits::RECLAIM_STEPS_MAX;
 use crate::state::command::{Change, Effect, Response};
 use crate::state::{Moment, State};
 
-/// Something that is due on an agent.
+/// A lease or purge step that is due on an agent.
 #[derive(Debug)]
 pub(super) enum Step {
-    /// Tell that a lease ends after this time.
+    /// Warn that a lease expires after this time.
     Warn(Stack, Duration),
     /// Stop offering a reservation whose lease has run out.
     Expire(Stack),
-    /// Drop the lease of a reservation that is no more.
+    /// Drop the lease of a reservation that no longer exists.
     EndLease(Stack),
     /// Destroy or unreserve.
     Order(Operation),
-    /// Leave a claimed volume alone after all.
+    /// Release the claim on a volume that must now be skipped.
     Spare(Resource),
-    /// Let go of what is claimed and not there: its order failed, or it was reconciled away.
+    /// Release the claim on a resource that no longer exists, after a failed order or a
+    /// reconciliation.
     Vanished(Resource),
-    /// A purge has nothing left here.
+    /// Finish a purge on this agent.
     EndClaim(PurgeId),
 }
 
 impl Agent {
-    /// How many steps a look at `now`, in cluster time, would take for leases and purges.
+    /// Returns the number of lease and purge steps that a `Reclaim` would take at cluster time
+    /// `now`.
     #[must_use]
     pub fn steps_due(&self, now: Timestamp, level: u32) -> usize {
         let Tenure { leases, claims, .. } = &*self.tenure;
@@ -53,8 +55,8 @@ impl Agent {
         self.lease_steps(now, level).chain(of_purges).take(RECLAIM_STEPS_MAX).count()
     }
 
-    /// The operation that gives back what no task uses of a resource, if it can be ordered now. It
-    /// works on nothing unconfirmed, and so it cannot fail.
+    /// Returns the operation that releases the unused part of a resource, if it can be issued now.
+    /// It touches only confirmed resources, so it depends on no pending order.
     pub(super) fn release(&self, resource: &Resource) -> Option<Operation> {
         let mut idle: Resources = [resource].into_iter().collect();
         idle.subtract_all(&beyond(resource, &self.free(slice::from_ref(resource))));
@@ -76,24 +78,24 @@ impl Agent {
     }
 }
 
-/// An order that nobody called for by itself.
+/// An order issued for a lease or purge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reclaimed {
-    /// The purge that it is part of; none when a lease has run out.
+    /// The purge that issued the order. `None` for an expired lease.
     pub purge_id: Option<PurgeId>,
-    /// Who began that purge.
+    /// The principal that started the purge.
     pub principal: Option<Principal>,
-    /// Its name.
+    /// The operation's id.
     pub operation_id: OperationId,
-    /// What it does.
+    /// The DESTROY or UNRESERVE operation.
     pub operation: Operation,
 }
 
-/// One look at one agent.
+/// The working state of one `Reclaim` command.
 struct Look<'a> {
     now: Moment,
     agent_id: &'a AgentId,
-    /// Orders are named after it.
+    /// The prefix of the order ids.
     name: &'a OperationId,
     steps: usize,
     effects: Vec<Effect>,
@@ -101,8 +103,8 @@ struct Look<'a> {
 }
 
 impl State {
-    /// Does what is due on an agent: for its leases, then purge by purge, each on what those before
-    /// it have left.
+    /// Runs the due steps of an agent: first for its leases, then for each purge in turn, on the
+    /// resources that earlier steps left.
     pub(crate) fn reclaim(
         &mut self,
         now: Moment,
@@ -160,7 +162,7 @@ impl State {
             .expect("names of commands are short, and a number is added");
         let principal = purge_id.and_then(|id| self.purge(id)?.principal.clone());
         let ordered = self.operate(look.now, principal.as_ref(), (look.agent_id, &name, order));
-        // The orders before it have filled the agent's queue: it is due at a later look.
+        // Earlier orders have filled the agent's queue. A later `Reclaim` retries this step.
         let Ok((_, effects)) = ordered else { return };
         look.effects.extend(effects.into_iter().filter(|it| matches!(it, Effect::Order(_))));
         look.orders.push(Reclaimed {
@@ -184,7 +186,7 @@ impl State {
     }
 }
 
-/// What of a resource a set does not hold.
+/// Returns the part of a resource that `set` does not contain.
 fn beyond(resource: &Resource, set: &Resources) -> Resources {
     let mut rest: Resources = [resource].into_iter().collect();
     rest.subtract_all(set);

@@ -1,6 +1,6 @@
-//! What a refusal tells its reader, as short texts: what it is about, what was wanted and is
-//! there, what stands in the way, and the next step. One line for each kind, so that no refusal
-//! is without help. Must not decide anything. Next: `help/refusals.rs`.
+//! User-facing details of a rejection: the object, the requested and available amounts, the
+//! blockers and a hint. They are rendered by the API layer and are not replicated. `refusals.rs`
+//! covers the nested reasons.
 
 mod refusals;
 
@@ -13,7 +13,7 @@ use crate::state::command::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_M
 use crate::state::reservations::safeguards::Guard;
 
 impl Rejection {
-    /// What it is about: `agent c-S0`, `volume ads/v1 on agent c-S0`, `operation 2-1`.
+    /// Returns the rejected object, such as `agent c-S0` or `volume ads/v1 on agent c-S0`.
     #[must_use]
     pub fn object(&self) -> String {
         match self.root() {
@@ -53,7 +53,7 @@ impl Rejection {
         }
     }
 
-    /// What was wanted, each with its number.
+    /// Returns the requested items with their amounts.
     #[must_use]
     pub fn wanted(&self) -> Vec<String> {
         match self.root() {
@@ -90,7 +90,7 @@ impl Rejection {
         }
     }
 
-    /// What is there instead, each with its number. Empty means nothing.
+    /// Returns the available items with their amounts. The list is empty if there are none.
     #[must_use]
     pub fn available(&self) -> Vec<String> {
         match self.root() {
@@ -131,7 +131,7 @@ impl Rejection {
         }
     }
 
-    /// What stands in the way: ids of operations, names of volumes and of tasks.
+    /// Returns the objects that block the request, such as operations, volumes and tasks.
     #[must_use]
     pub fn blocked_by(&self) -> Vec<String> {
         match self.root() {
@@ -168,7 +168,7 @@ impl Rejection {
         }
     }
 
-    /// The next step, in one sentence.
+    /// Returns one sentence on what to do next.
     #[must_use]
     pub fn hint(&self) -> String {
         if let Some(hint) = self.more_disk() {
@@ -177,7 +177,7 @@ impl Rejection {
         let text = match self.root() {
             Self::UnknownAgent { .. } => "List the agents and use the id of one that is registered",
             Self::Invalid { .. } => "Correct the request; nothing was done",
-            Self::VolumeExists { .. } => "Use the volume that is there, or choose another id",
+            Self::VolumeExists { .. } => "Use the existing volume, or choose another id",
             Self::VolumesNotFound { available, .. } if !available.is_empty() => {
                 "Name the volume as it is listed, with its size and its reservations"
             }
@@ -190,14 +190,16 @@ impl Rejection {
             Self::Insufficient { wanted, available, .. }
                 if wanted.iter().any(Resource::is_indivisible) && !available.is_empty() =>
             {
-                "Name it as it is listed, as a whole: it cannot be divided"
+                "Request the whole disk as it is listed: it cannot be divided"
             }
             Self::Insufficient { tasks, .. } if !tasks.is_empty() => {
-                "Wait until the tasks in the way have ended, or end them"
+                "Wait until the blocking tasks have ended, or kill them"
             }
-            Self::VolumesInUse { .. } => "Wait until the tasks that use it have ended, or end them",
+            Self::VolumesInUse { .. } => {
+                "Wait until the tasks that use it have ended, or kill them"
+            }
             Self::VolumesGuarded { guard: Guard::Protected, .. } => {
-                "Take the protection away first, with `holdfast volume unprotect`"
+                "Remove the protection first, with `holdfast volume unprotect`"
             }
             Self::VolumesGuarded { guard: Guard::Trashed, .. } => {
                 "Take it out of the trash first, with `holdfast volume restore`"
@@ -208,38 +210,38 @@ impl Rejection {
             Self::Reconcile { refusal, .. } => refusal.hint(),
             Self::Maintenance { refusal } => refusal.hint(),
             Self::Insufficient { blocked_by, .. } if !blocked_by.is_empty() => {
-                "Ask for less, or wait for the operations in the way and try again if one fails"
+                "Ask for less, or wait for the blocking operations and retry if one fails"
             }
             Self::Insufficient { available, .. } if available.is_empty() => {
                 "Check role, principal and labels of the reservation: nothing there matches them"
             }
             Self::Insufficient { .. } => "Ask for no more than what is available",
-            Self::SharesRemain { .. } => "Wait until the other shares are given back",
+            Self::SharesRemain { .. } => "Wait until the other shares are released",
             Self::Overloaded { .. } => "Try again when the agent has confirmed some of its orders",
             Self::Regressed { .. } | Self::Diverged { .. } => {
-                "Look at the agent, then settle it with `holdfast agent reconcile`"
+                "Inspect the agent, then repair it with `holdfast agent reconcile`"
             }
             Self::VersionMoved { .. } => {
-                "Read the agent again and repeat the call with its present version"
+                "Read the agent again and repeat the call with its current version"
             }
-            Self::DuplicateOperation { .. } => "Ask for the operation that bears this id",
+            Self::DuplicateOperation { .. } => "Look up the existing operation with this id",
             Self::KeyReused { .. } => "Use a new key for a new command",
             Self::KeyTableFull { .. } => {
                 "Try again later, and make fewer keyed calls a second: old keys expire"
             }
             Self::TooLarge { .. } => "Split the request",
             Self::TransactionSize { .. } => "Split the transaction",
-            Self::ClusterFormed { .. } => "Nothing is to be done",
-            Self::NeverGiven { .. } => "Look at the alarms: the masters may have lost data",
+            Self::ClusterFormed { .. } => "No action is needed",
+            Self::NeverGiven { .. } => "Check the alarms: the masters may have lost data",
             Self::Registration(refusal) => refusal.hint(),
-            Self::Fault { .. } => "Look at the alarms and report this as a defect",
+            Self::Fault { .. } => "Check the alarms and report this as a bug",
             Self::Member { .. } => "Correct the operation that is named",
         };
         text.to_owned()
     }
 
-    /// The hint for a reservation with too little disk. A rejection does not name its operation,
-    /// so the text has to fit CREATE and GROW_VOLUME as well as UNRESERVE.
+    /// Returns the hint for a reservation with too little disk. A rejection does not name its
+    /// operation, so the text has to fit CREATE and GROW_VOLUME as well as UNRESERVE.
     fn more_disk(&self) -> Option<String> {
         let Self::Insufficient { agent_id, wanted, available, volumes, tasks, .. } = self.root()
         else {
@@ -272,8 +274,8 @@ impl Rejection {
     }
 }
 
-/// The command that adds to a reservation of disk. It cannot make a static or refined one, or
-/// name a disk source; and a label that a shell would misread gets no command either.
+/// Builds the CLI command that adds disk to a reservation. Returns `None` for a static or refined
+/// reservation, a disk with a source, or labels that a shell would misread.
 fn reserve_command(agent_id: &AgentId, disk: &Resource, amount: Scalar) -> Option<String> {
     let [reservation] = &disk.reservations[..] else { return None };
     let role = reservation.role.as_str();
@@ -289,7 +291,7 @@ fn reserve_command(agent_id: &AgentId, disk: &Resource, amount: Scalar) -> Optio
     (is_safe && is_possible).then(|| format!("{command} --resources disk:{amount}"))
 }
 
-/// `operation 2-1`; an earlier operation of the same request has no id, but a place there.
+/// Formats `operation 2-1`, or just the position for an earlier operation of the same request.
 fn operation(id: &OperationId) -> String {
     let is_place = id.as_str().contains('[');
     if is_place { id.to_string() } else { format!("operation {id}") }
@@ -299,7 +301,7 @@ fn task(name: &TaskName) -> String {
     format!("task {name}")
 }
 
-/// `volume ads/v1`, or the resource as it is when it is no volume.
+/// Formats a volume as `volume ads/v1`, and any other resource in full.
 fn name(resource: &Resource) -> String {
     match resource.reservation_role().zip(resource.volume_id()) {
         Some((role, id)) => format!("volume {role}/{id}"),

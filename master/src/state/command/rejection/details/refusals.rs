@@ -1,5 +1,5 @@
-//! The same texts for the refusals that have kinds of their own: of agents and frameworks that may
-//! not come in, of quotas, of drains and of maintenance. Next: `../../agents.rs`.
+//! User-facing details and hints for the nested rejection reasons of frameworks, quota, activation,
+//! maintenance and registration.
 
 use crate::state::command::rejection::{
     ActivationRefusal, FrameworkRefusal, MaintenanceRefusal, QuotaRefusal, RegistrationRefusal,
@@ -19,7 +19,7 @@ impl FrameworkRefusal {
     pub(super) const fn hint(self) -> &'static str {
         match self {
             Self::Unknown => "Subscribe the framework first",
-            Self::Removed => "Subscribe without an id: a removed framework never comes back",
+            Self::Removed => "Subscribe without an id: a removed framework's id cannot be reused",
             Self::PrincipalChanged | Self::UserChanged | Self::CheckpointChanged => {
                 "Leave it as it is, or subscribe as a new framework"
             }
@@ -71,7 +71,7 @@ impl ActivationRefusal {
 
     pub(super) const fn hint(self) -> &'static str {
         match self {
-            Self::Active => "Nothing is to be done: the agent is offered",
+            Self::Active => "No action is needed: the agent is already active",
             Self::Draining => "Wait until the agent is drained, then reactivate it",
             Self::Scheduled => "Take the machine out of the maintenance schedule first",
         }
@@ -143,18 +143,18 @@ impl RegistrationRefusal {
                 "Point the agent at its own cluster, or move it to this one with --join-cluster"
             }
             Self::NewerIncarnation { .. } | Self::AheadOfLog { .. } => {
-                "Look at the alarms: the masters are older than the agent"
+                "Check the alarms: the masters' state is older than the agent's"
             }
             Self::NotDeclarable { .. } => {
                 "Declare only unreserved and statically reserved resources"
             }
-            Self::OtherDigest => "Look at the agent's work directory",
+            Self::OtherDigest => "Check the agent's work directory",
             Self::MachineDown { .. } => "Wait until an operator brings the machine up",
             Self::Incompatible { .. } => {
                 "Declare at least what the reservations and volumes are made of"
             }
             Self::Gone { .. } => {
-                "Start the agent with a new work directory; what is in the old one stays there"
+                "Start the agent with a new work directory; the old one keeps its data"
             }
         }
     }

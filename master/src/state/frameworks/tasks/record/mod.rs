@@ -1,6 +1,6 @@
-//! How a task is kept. There are hundreds of thousands, so nothing stands twice: not in two tasks
-//! of one service, and not in a task, its message and its status. A [`TaskRow`] becomes a [`Task`]
-//! and the same row again. Next: `lives.rs`.
+//! The compact in-memory form of a task. A cluster has hundreds of thousands, so data is shared
+//! between the tasks of a service and is not repeated in a task's `TaskInfo` or status. Converting
+//! a [`TaskRow`] to a [`Task`] and back is lossless.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -18,51 +18,50 @@ use serde::{Deserialize, Serialize};
 
 use super::KillRequest;
 
-/// All that is known of a task, side by side: as it is launched, and as snapshots have it.
+/// The flat form of a task, used at launch and in snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskRow {
-    /// Whose it is.
+    /// The task's framework.
     pub framework_id: FrameworkId,
-    /// Its name.
+    /// The framework-assigned task id.
     pub task_id: TaskId,
-    /// Where it runs.
+    /// The agent that runs the task.
     pub agent_id: AgentId,
-    /// Who runs it; none for a command.
+    /// The task's executor. `None` for a command task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub executor_id: Option<ExecutorId>,
     /// The role that its resources are allocated to.
     pub role: Role,
-    /// Shown to users.
+    /// The display name.
     pub name: Text,
-    /// What it uses itself, in unallocated form.
+    /// The task's own resources, without allocation info.
     pub resources: Arc<[Resource]>,
-    /// Where it stands by the agent's last word, which its framework may not have heard yet.
+    /// The latest state from the agent, which the framework may not have received yet.
     pub state: TaskState,
-    /// What its framework was told last.
+    /// The last status sent to the framework.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<TaskStatus>,
     /// The order that launched it.
     pub launch: Seq,
-    /// Whether its end is asked for.
+    /// The outstanding kill request, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kill: Option<KillRequest>,
-    /// `mesos.v1.TaskInfo` as it was given.
+    /// The encoded `mesos.v1.TaskInfo` from the framework.
     #[serde(default, skip_serializing_if = "Opaque::is_empty")]
     pub info: Opaque,
     /// Wall time of its launch, for display.
     pub launched_at: Timestamp,
 }
 
-/// A task from its launch until it is forgotten. What it may have in common with others is read
-/// through it.
+/// A task in memory. It dereferences to the fields that it may share with other tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Task {
-    /// Its name.
+    /// The framework-assigned task id.
     pub task_id: TaskId,
-    /// Where it runs.
+    /// The agent that runs the task.
     pub agent_id: AgentId,
     kind: Arc<TaskKind>,
-    /// Where it stands by the agent's last word, which its framework may not have heard yet.
+    /// The latest state from the agent, which the framework may not have received yet.
     pub state: TaskState,
     told: Option<Told>,
     /// The order that launched it.
@@ -71,31 +70,31 @@ pub struct Task {
     pub launched_at: Timestamp,
 }
 
-/// What the instances of a service mostly have in common.
+/// The fields that the instances of a service usually share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskKind {
-    /// Whose they are.
+    /// The tasks' framework.
     pub framework_id: FrameworkId,
-    /// Who runs them; none for a command.
+    /// The tasks' executor. `None` for command tasks.
     pub executor_id: Option<ExecutorId>,
     /// The role that their resources are allocated to.
     pub role: Role,
-    /// Shown to users.
+    /// The display name.
     pub name: Text,
-    /// What each uses itself, in unallocated form.
+    /// Each task's own resources, without allocation info.
     pub resources: Arc<[Resource]>,
-    /// `mesos.v1.TaskInfo` as it was given, but for the name and the ids at its head.
+    /// The encoded `mesos.v1.TaskInfo`, without the leading name and ids.
     pub info: Opaque,
-    /// Whether it began with them.
+    /// Whether the name and ids were stripped from the start of `info`.
     had_head: bool,
-    /// Whether their end is asked for: of most it is not.
+    /// The outstanding kill request. Most tasks have none.
     pub kill: Option<KillRequest>,
 }
 
-/// The last status that a framework was told.
+/// The last status sent to the framework.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Told {
-    /// It says nothing but this, and names what the task names.
+    /// A status without message or payload, whose ids are those of the task.
     Brief(Brief),
     Whole(Box<TaskStatus>),
 }
@@ -143,7 +142,7 @@ impl From<TaskRow> for Task {
 }
 
 impl Task {
-    /// All that is known of it.
+    /// Returns the flat form of the task.
     #[must_use]
     pub fn row(&self) -> TaskRow {
         TaskRow {
@@ -162,7 +161,7 @@ impl Task {
             launched_at: self.launched_at,
         }
     }
-    /// `mesos.v1.TaskInfo` as it was given.
+    /// Returns the complete encoded `mesos.v1.TaskInfo`.
     #[must_use]
     pub fn whole_info(&self) -> Opaque {
         if !self.had_head {
@@ -170,7 +169,7 @@ impl Task {
         }
         [&head(&self.name, &self.task_id, &self.agent_id), self.info.as_bytes()].concat().into()
     }
-    /// What its framework was told last.
+    /// Returns the last status sent to the framework.
     #[must_use]
     pub fn status(&self) -> Option<StatusView<'_>> {
         Some(match self.told.as_ref()? {
@@ -178,7 +177,7 @@ impl Task {
             Told::Whole(status) => status.view(),
         })
     }
-    /// The same, to be told again.
+    /// Like `status`, but returns an owned value for resending.
     #[must_use]
     pub fn whole_status(&self) -> Option<TaskStatus> {
         Some(match self.told.as_ref()? {
@@ -200,7 +199,7 @@ impl Task {
             Told::Whole(status) => TaskStatus::clone(status),
         })
     }
-    /// The status where it lies apart from the task.
+    /// Returns the last status if it is stored in full and not in compact form.
     pub(crate) fn status_apart(&self) -> Option<&TaskStatus> {
         match self.told.as_ref()? {
             Told::Brief(_) => None,
@@ -228,9 +227,9 @@ impl Task {
     }
 }
 
-/// Changes.
+/// Updates.
 impl Task {
-    /// Keeps what its framework is told.
+    /// Stores the status that is sent to the framework, compactly if possible.
     pub(crate) fn tell(&mut self, status: &TaskStatus) {
         let TaskStatus { state, source, reason, uuid, at, healthy, .. } = *status;
         let names_executor = status.executor_id.is_some();
@@ -245,15 +244,15 @@ impl Task {
         share(&mut status.executor_id, &Some(self.executor_name().executor_id));
         self.told = Some(Told::Whole(status));
     }
-    /// Its end is asked for.
+    /// Records a kill request.
     pub(crate) fn ask_to_end(&mut self, request: KillRequest) {
         Arc::make_mut(&mut self.kind).kill = Some(request);
     }
-    /// Its agent has another id. What was said of it names the old one still.
+    /// Changes the task's agent id. Its `TaskInfo` and last status keep the old one.
     pub(super) fn move_to(&mut self, agent_id: AgentId) {
         *self = TaskRow { agent_id, ..self.row() }.into();
     }
-    /// Keeps once what it has in common with another.
+    /// Shares equal fields with another task, to save memory.
     pub(super) fn share_with(&mut self, sibling: &Self) {
         if self.kind == sibling.kind {
             return self.kind.clone_from(&sibling.kind);
@@ -265,7 +264,7 @@ impl Task {
     }
 }
 
-/// Of two equal values whose clones share their memory, keeps one.
+/// Replaces `own` with a clone of `known` if they are equal, so that both share one allocation.
 fn share<T: PartialEq + Clone>(own: &mut T, known: &T) {
     if own == known {
         own.clone_from(known);

@@ -1,4 +1,4 @@
-//! Nothing is lost by how a task is kept, and the usual one is kept in little.
+//! Checks that the compact task form is lossless and that typical tasks share their data.
 
 use proptest::option;
 use proptest::prelude::*;
@@ -56,7 +56,7 @@ fn row(name: &str, task_id: &str, agent_id: &str) -> TaskRow {
 }
 
 prop_compose! {
-    /// Few names, so that they are often those of the task.
+    /// Draws ids from a small set, so that they often match those of the task.
     fn status()(
         (task_id, agent_id, executor_id) in ("[tu]", option::of("[ab]"), option::of("[teu]")),
         (message, is_away) in (option::weighted(0.2, "m?"), prop::bool::weighted(0.2)),
