@@ -1,10 +1,9 @@
-//! Measures the log of one node: the real code on a real disk. Prints proposals per second and
-//! the time of a group by the proposals in flight, and how long a node that was killed with a
-//! million entries behind it needs until it answers again. No number fails it. The disk is that
-//! of `TMPDIR`.
+//! Benchmarks one node's log on the disk of `TMPDIR`. Prints proposals per second and group commit
+//! latency by the number of proposals in flight, and the restart time after a crash with a million
+//! entries. It asserts no thresholds.
 //!
 //! `cargo bench -p holdfast-raft --bench log [-- groups|restart]`
-#![expect(clippy::unwrap_used, reason = "a measurement that cannot go on has failed")]
+#![expect(clippy::unwrap_used, reason = "any error should abort the benchmark")]
 #![expect(clippy::print_stdout, reason = "the numbers are the output")]
 
 use std::collections::BTreeMap;
@@ -19,10 +18,10 @@ use resources::types::time::Timestamp;
 
 const TIME: Duration = Duration::from_secs(3);
 const HISTORY: u64 = 1_000_000;
-/// Size of a reservation's command.
+/// Size of a typical command.
 const BYTES: usize = 200;
 
-/// Remembers under a thousand keys what was written last.
+/// A machine that keeps the last value of each of a thousand keys.
 #[derive(Debug, Default, Clone)]
 struct Last(BTreeMap<u64, String>);
 
@@ -84,7 +83,7 @@ fn batch(key: u64) -> Batch<(u64, String)> {
     Batch { at, wall, commands: vec![(key, "x".repeat(BYTES))] }
 }
 
-/// Proposes `keys`, as many at a time as said.
+/// Proposes `keys` with at most `in_flight` proposals outstanding.
 async fn write(node: &Node<Last>, keys: impl Iterator<Item = u64>, in_flight: usize) {
     let proposals = futures::stream::iter(keys.map(|key| node.propose(batch(key))));
     let answers = proposals.buffer_unordered(in_flight);
@@ -123,10 +122,10 @@ async fn restart() {
     let began = Instant::now();
     write(&node, 0..HISTORY, 512).await;
     println!("{HISTORY} entries written in {:.1?}", began.elapsed());
-    // Nothing is on its way into the database when this returns, and little comes after it.
+    // This flushes the database, so it is nearly idle when the files are copied.
     node.set_cluster_id("bench").await.unwrap();
     write(&node, 0..5_000, 512).await;
-    // What a process leaves that is killed now.
+    // Copy the files as a crash would leave them.
     let copy = tempfile::tempdir().unwrap();
     for file in fs::read_dir(dir.path()).unwrap() {
         let file = file.unwrap();

@@ -1,5 +1,4 @@
-//! How a node is set up, and the numbers that bound it. Must not know what is replicated.
-//! Next: `env.rs`.
+//! Node configuration and the limits on queues, messages and snapshots.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,28 +7,28 @@ use std::time::Duration;
 use openraft::{Config, SnapshotPolicy};
 use resources::types::id::MasterId;
 
-/// Everything a node needs to know before it starts.
+/// Settings of a node.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// This node's number, unique for ever in the cluster; must be a key of `peers`, unless the
-    /// node is to join a cluster (see [`crate::Node::join`]).
+    /// This node's id, which must never be reused in the cluster. Must be a key of `peers` unless
+    /// the node joins an existing cluster (see [`crate::Node::join`]).
     pub id: MasterId,
-    /// The initial members and their peer addresses (`host:port`). One entry makes a cluster of
-    /// one; several form theirs as soon as all of them have met. Once the data directory is
-    /// initialised the members stand in the log, and this is only compared: an address in common
-    /// is the same cluster, none at all is another one.
+    /// The initial members and their peer addresses (`host:port`). A single entry forms a one-node
+    /// cluster; several form a cluster once all have reached each other. After the work directory
+    /// is initialised, the log defines the membership and this is only a sanity check: a list with
+    /// no member in common with the stored ones is rejected as another cluster.
     pub peers: BTreeMap<MasterId, String>,
     /// Address to bind for peers.
     pub listen: String,
-    /// Directory of the log and of the snapshot.
+    /// Directory that holds the log and the snapshot.
     pub work_dir: PathBuf,
-    /// Public address, told to the peers for their redirects.
+    /// Public address, sent to peers so that they can redirect clients here.
     pub advertise: String,
     /// Interval of the leader's heartbeats.
     pub heartbeat: Duration,
     /// Shortest election timeout; the longest is twice it.
     pub election_timeout: Duration,
-    /// Named limits of queues, messages and snapshots.
+    /// Limits on queues, messages and snapshots.
     pub limits: Limits,
 }
 
@@ -39,19 +38,19 @@ impl NodeConfig {
     /// Default shortest election timeout.
     pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
 
-    /// The longest election timeout: a leader that was silent for longer counts as gone.
+    /// Returns the longest election timeout. A leader that is silent for longer is presumed dead.
     #[must_use]
     pub fn election_timeout_max(&self) -> Duration {
         self.election_timeout * 2
     }
 
-    /// The settings of the consensus library. What its defaults would do to us is said here,
-    /// because two of them lose or endanger data.
+    /// Builds the openraft configuration. Two of openraft's defaults can lose data and are
+    /// overridden below.
     ///
-    /// The library's shortest timeout is also its deadline for a vote, so it must hold a round trip
-    /// and a sync: 350 ms with the defaults. Its longest is the lease, which must end before a
-    /// leader counts as gone. Its followers wait for both, one after the other; `failover/` does
-    /// not, and stands for election after 600 to 800 ms of silence.
+    /// openraft's minimum election timeout is also its deadline for a vote, so it must cover a
+    /// round trip and an fsync: 350 ms with our defaults. Its maximum is the leader lease, which
+    /// must expire before a leader is presumed dead. openraft's followers wait for the sum of both;
+    /// `leadership/failover/` starts an election earlier, after 600 to 800 ms of silence.
     pub(crate) fn consensus(&self) -> Result<Config, openraft::ConfigError> {
         let beyond_heartbeat = self.heartbeat + Duration::from_millis(1);
         let timeout_min = (self.election_timeout * 7 / 6).max(beyond_heartbeat);
@@ -60,17 +59,17 @@ impl NodeConfig {
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: millis(timeout_min),
             election_timeout_max: millis(self.lease()),
-            // On by default: a leader that was killed and restarted within its lease would go on
-            // in the same term with a shorter log and give the same positions to other entries.
+            // On by default. A leader that is killed and restarted within its lease would resume
+            // its term with a shorter log and reuse indexes for different entries.
             enable_leader_restore: Some(false),
             enable_pre_vote: Some(true),
-            // Off by default: the leader would go on counting entries that a follower has lost, and
-            // never send them again (see `network/acknowledged.rs`).
+            // Off by default. The leader would keep counting entries that a follower has lost and
+            // never resend them (see `network/acknowledged.rs`).
             allow_log_reversion: Some(true),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.limits.snapshot_entries),
             max_in_snapshot_log_to_keep: self.limits.kept_entries,
             purge_batch_size: self.limits.kept_entries.clamp(1, 512),
-            // A follower this far behind gets the snapshot even if the log would still do.
+            // A follower this far behind gets the snapshot even if the log still has its entries.
             replication_lag_threshold: self.limits.snapshot_entries.saturating_mul(2),
             max_payload_entries: 512,
             install_snapshot_timeout: millis(self.limits.snapshot_transfer),
@@ -79,44 +78,44 @@ impl NodeConfig {
         .validate()
     }
 
-    /// How long a follower of the library refuses to vote after a word of its leader.
+    /// Returns the leader lease: how long a follower rejects votes after a leader's message.
     pub(crate) fn lease(&self) -> Duration {
         self.election_timeout * 11 / 6
     }
 }
 
-/// Named limits. The defaults suit a state of some hundred megabytes.
+/// Resource limits. The defaults suit a state of a few hundred megabytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// Entries after which a snapshot is built.
     pub snapshot_entries: u64,
-    /// Bytes of entries after which a snapshot is built, however few they are; as many as the last
-    /// snapshot has, if that is more and the node has built one since its start. What a restart
-    /// applies again is about as much as it loads.
+    /// Bytes of entries after which a snapshot is built, regardless of their number. Once the node
+    /// has built a snapshot since it started, the threshold rises to that snapshot's size if that
+    /// is larger. A restart thus replays about as many bytes as it loads.
     pub snapshot_log_bytes: u64,
-    /// Entries kept behind a snapshot, so that a follower that is a little late needs no
-    /// snapshot. Never 0.
+    /// Entries retained before the snapshot's index, so that a slightly lagging follower needs no
+    /// snapshot. Must not be 0.
     pub kept_entries: u64,
-    /// Shortest time between two comparisons of all members' states.
+    /// Minimum interval between two comparisons of the members' state digests.
     pub audit_interval: Duration,
-    /// Longest transfer of a snapshot.
+    /// Timeout of a snapshot transfer.
     pub snapshot_transfer: Duration,
-    /// Largest encoded batch; beyond it a proposal is refused.
+    /// Maximum size of an encoded batch. Larger proposals are rejected.
     pub batch_bytes: usize,
     /// Bytes of entries in one message to a follower; one entry may exceed it.
     pub append_bytes: usize,
-    /// Largest message on the peer connections.
+    /// Maximum size of a message between peers.
     pub message_bytes: usize,
-    /// Bytes written to the log in one group.
+    /// Bytes after which a group commit takes no further changes.
     pub commit_bytes: usize,
-    /// Size of each of the two segments of a journal; a larger group makes one larger. A shorter
-    /// one counts as cut, so this cannot be raised for a directory that exists.
+    /// Size of each of the journal's two segments; an oversized group grows its segment. A shorter
+    /// segment is treated as truncated, so this cannot be raised for an existing directory.
     pub journal_bytes: usize,
     /// Bytes of the newest entries kept in memory; older ones are read from the disk.
     pub cache_bytes: usize,
-    /// Bytes of applied entries that are kept on record beyond the log; 0 for none.
+    /// Size limit of the audit log in bytes; 0 disables it.
     pub trail_bytes: u64,
-    /// Bytes waiting for the log's writer; beyond it appends wait without blocking a thread.
+    /// Bytes queued for the log writer. Beyond this, appends wait without blocking a thread.
     pub queue_bytes: usize,
 }
 
@@ -161,8 +160,8 @@ mod tests {
         }
     }
 
-    /// Acknowledged entries were lost with the library's default (213 log positions that were
-    /// acknowledged for two different writes in one measured run).
+    /// With openraft's default, one measured run acknowledged 213 log indexes for two different
+    /// writes each.
     #[test]
     fn restarted_leader_never_resumes_its_term() {
         let consensus = config().consensus().unwrap();

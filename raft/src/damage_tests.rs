@@ -1,4 +1,5 @@
-//! Whatever bytes a disk or a peer gives, no decoder panics or asks for memory without bound.
+//! Property tests: no decoder panics or allocates without bound on corrupt input from a disk or a
+//! peer.
 
 use proptest::prelude::*;
 use prost::Message;
@@ -66,7 +67,7 @@ fn head(chunks: &[Vec<u8>]) -> wire::SnapshotHead {
     }
 }
 
-/// What peers say to each other.
+/// Returns encoded samples of the messages between peers.
 fn messages() -> Vec<Vec<u8>> {
     use wire::{append_response, transfer_response};
     let append = wire::AppendRequest {
@@ -91,7 +92,7 @@ fn messages() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A backup, as `archive.rs` lays it out.
+/// Returns a backup in the layout of `snapshot/archive.rs`.
 fn archive() -> Vec<u8> {
     let chunks = [vec![0, 0, 0, 0, 0, 0, 0, 42], vec![7; 30]];
     let mut bytes = b"holdfast snapshot 1\n".to_vec();
@@ -158,7 +159,7 @@ proptest! {
         });
     }
 
-    /// A backup that was changed is no backup.
+    /// Any modification of a backup is detected.
     #[test]
     fn backups(bytes in damaged(vec![archive()])) {
         let read = bounded(|| Archive::read(bytes.as_slice()).is_ok());
@@ -170,5 +171,5 @@ proptest! {
 fn a_backup_ends_with_its_checksum() {
     let longer = [archive(), vec![0]].concat();
     let refusal = Archive::read(longer.as_slice()).unwrap_err().to_string();
-    assert_eq!(refusal, "it is damaged: something stands behind its end");
+    assert_eq!(refusal, "it is damaged: unexpected data after the checksum");
 }

@@ -1,5 +1,5 @@
-//! The errors of this crate, by what the caller does next: not start, try again or not, end the
-//! process. Next: `node.rs`.
+//! Error types, grouped by how the caller reacts: abort startup, retry or give up, exit the
+//! process.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,21 +8,21 @@ use thiserror::Error;
 
 use resources::types::id::MasterId;
 
-/// Why a node did not start. Each is one clear line for the operator.
+/// A startup failure. Each variant displays as one line for the operator.
 #[derive(Debug, Error)]
 pub enum StartError {
     /// Another socket listens on the peer address.
     #[error("peer address {address} is already in use")]
     PortTaken {
-        /// The address.
+        /// The peer address.
         address: String,
     },
     /// The peer address cannot be bound for another reason.
     #[error("cannot listen on peer address {address}")]
     Listen {
-        /// The address.
+        /// The peer address.
         address: String,
-        /// What the system says.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
@@ -41,41 +41,41 @@ pub enum StartError {
     OtherCluster {
         /// The data directory.
         dir: PathBuf,
-        /// Members it knows.
+        /// The members stored in the directory.
         members: String,
-        /// Members that were given.
+        /// The members given in the configuration.
         peers: String,
     },
-    /// A backup goes into an empty directory only.
-    #[error("{} holds data already: a backup is restored into an empty directory", dir.display())]
+    /// The target directory of a restore is not empty.
+    #[error("{} holds data already: restore the backup into an empty directory", dir.display())]
     InitialisedAlready {
         /// The data directory.
         dir: PathBuf,
     },
-    /// No master was ever started there.
+    /// The directory was never used by a master.
     #[error("{} holds no data of a master", dir.display())]
     Empty {
         /// The directory.
         dir: PathBuf,
     },
-    /// A master that was let go has nothing to recover.
-    #[error("master {id} is no member of its cluster any more, by the log in {}", dir.display())]
+    /// The master was removed from the cluster, so its directory cannot be recovered.
+    #[error("master {id} was removed from its cluster, according to the log in {}", dir.display())]
     Removed {
         /// The data directory.
         dir: PathBuf,
-        /// Its owner.
+        /// The master that owns the directory.
         id: MasterId,
     },
-    /// An earlier process found that the cluster does not count on this directory.
+    /// An earlier run found that this master was removed, or that its disk was wiped.
     #[error("{reason}. If that is a mistake, delete {} and start again", path.display())]
     Dismissed {
-        /// The finding.
+        /// The reason recorded by that run.
         reason: String,
-        /// The file that says so.
+        /// The marker file.
         path: PathBuf,
     },
-    /// A recovery broke off.
-    #[error("a recovery of {} broke off: do it again with holdfast recover", dir.display())]
+    /// A recovery was interrupted.
+    #[error("a recovery of {} was interrupted: run holdfast recover again", dir.display())]
     HalfRecovered {
         /// The data directory.
         dir: PathBuf,
@@ -85,7 +85,7 @@ pub enum StartError {
     NotAMember {
         /// The node that was started.
         id: MasterId,
-        /// Members that were given.
+        /// The members given in the configuration.
         peers: String,
     },
     /// The cluster knows this node with another data directory.
@@ -97,18 +97,18 @@ pub enum StartError {
         /// The locked file.
         path: PathBuf,
     },
-    /// A file was damaged, or is of a version that this program does not know.
+    /// A file is corrupt or has an unsupported version.
     #[error("{} is corrupt: {reason}", path.display())]
     Corrupt {
-        /// The file.
+        /// The affected file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Description of the problem.
         reason: String,
     },
-    /// The configured numbers contradict each other.
+    /// The configuration is inconsistent.
     #[error("invalid timing: {reason}")]
     Config {
-        /// What is wrong with them.
+        /// Description of the problem.
         reason: String,
     },
     /// The disk failed.
@@ -116,14 +116,14 @@ pub enum StartError {
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// A node whose empty data directory is not the one that the cluster knows. It has forgotten
-/// votes and entries on which others count, so it must not take part under this id again.
+/// The node's data directory is not the one that the cluster has on record. The node has lost votes
+/// and entries that others rely on, so it must not participate under this id again.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
     "master {id} is known to master {by} with another data directory: its disk was wiped or \
@@ -133,39 +133,40 @@ pub enum StartError {
 pub struct Wiped {
     /// The node that was started.
     pub id: MasterId,
-    /// The member that knows better.
+    /// The member that has another directory on record.
     pub by: MasterId,
 }
 
-/// Why a proposal, a read or a transfer of leadership got no answer from a quorum.
+/// Failure of a proposal, a linearizable read or a leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ProposeError {
-    /// Definite: nothing was proposed, another node leads (or none that is known).
+    /// This node is not the leader. Nothing was proposed.
     #[error("this master does not lead")]
     NotLeader {
         /// The leader, if one is known.
         leader: Option<MasterId>,
     },
-    /// Definite: nothing was proposed, no quorum answers.
+    /// No quorum is reachable. Nothing was proposed.
     #[error("no quorum of masters answers")]
     NoQuorum,
-    /// Definite: nothing was proposed, this node is stopping or stopped.
+    /// This node is stopping or has stopped. Nothing was proposed.
     #[error("this master is stopping")]
     Stopped,
-    /// Definite: the batch is larger than any log entry may be.
+    /// The batch exceeds the size limit of a log entry. Nothing was proposed.
     #[error("batch of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge {
-        /// Its encoded size.
+        /// Encoded size of the batch.
         bytes: usize,
-        /// The limit.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// Definite: not every member knows this kind of command yet.
+    /// The command needs a feature level that the cluster does not have yet. Nothing was proposed.
     #[error("the command needs level {needs}, the cluster has {has}")]
     TooNew {
-        /// The level with which it came.
+        /// The feature level that the command requires.
         needs: u32,
-        /// The level in force, or, for a command that raises it, the one that all members know.
+        /// The active level or, for a command that raises it, the highest level that all members
+        /// support.
         has: u32,
     },
     /// The entry may or may not be committed, now or later.
@@ -174,7 +175,7 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// Whether nothing was proposed, so that the same proposal may be made again.
+    /// Returns whether it is certain that nothing was proposed.
     #[must_use]
     pub fn is_definite(&self) -> bool {
         match self {
@@ -187,7 +188,7 @@ impl ProposeError {
         }
     }
 
-    /// Whether the same proposal may succeed later or elsewhere without harm.
+    /// Returns whether the same proposal is safe to retry and may succeed later or on another node.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
@@ -197,10 +198,10 @@ impl ProposeError {
     }
 }
 
-/// Why a cluster id was not stored.
+/// Failure to store the cluster id.
 #[derive(Debug, Error)]
 pub enum ClusterIdError {
-    /// The directory already holds another one.
+    /// The directory already has a different cluster id.
     #[error("this master belongs to cluster {known}, not to {given}")]
     Other {
         /// The stored id.
@@ -213,8 +214,8 @@ pub enum ClusterIdError {
     Io(#[source] io::Error),
 }
 
-/// Why this process must end: it can neither write nor promise anything any more. A failed
-/// sync is never tried again on the same file, because the kernel may have dropped the pages.
+/// An error after which the node cannot guarantee durability and the process must exit. A failed
+/// fsync is never retried, because the kernel may have dropped the dirty pages.
 #[derive(Debug, Error)]
 pub enum FatalError {
     /// The log could not be written.
@@ -223,22 +224,22 @@ pub enum FatalError {
     /// The snapshot could not be written or read back.
     #[error("the snapshot cannot be stored")]
     Snapshot(#[source] io::Error),
-    /// A committed entry cannot be decoded, so the state cannot go on.
+    /// A committed entry cannot be decoded or applied.
     #[error("entry {index} cannot be applied: {reason}")]
     Apply {
-        /// Position of the entry.
+        /// Log index of the entry.
         index: u64,
-        /// What is wrong with it.
+        /// Description of the problem.
         reason: String,
     },
-    /// What is replicated comes from a newer program; to skip it would let this replica differ.
+    /// Replicated data requires a newer build. Skipping it would make this replica diverge.
     #[error("{what} needs version ≥ {needs}, and this program knows {known}")]
     TooNew {
-        /// What it is.
+        /// Description of the data, such as `entry 17`.
         what: String,
-        /// What would do.
+        /// The required version.
         needs: u32,
-        /// What there is.
+        /// The highest version that this build supports.
         known: u32,
     },
     /// The cluster knows this node with another data directory.
@@ -252,13 +253,13 @@ pub enum FatalError {
     Removed {
         /// This node.
         id: MasterId,
-        /// The member that told it.
+        /// The member that reported the removal.
         by: MasterId,
     },
-    /// The consensus core stopped by itself.
+    /// The consensus core stopped unexpectedly.
     #[error("consensus stopped: {0}")]
     Consensus(String),
-    /// A task without which a node is only half alive ended by itself.
+    /// An essential background task ended unexpectedly.
     #[error("the task '{0}' ended")]
     Task(&'static str),
 }

@@ -1,22 +1,32 @@
-//! Consensus as a library: one deterministic [`Machine`], replicated between masters.
+//! Raft consensus as a library: replicates one deterministic [`Machine`] between masters.
 //!
-//! It knows no word of the domain: to it a command is a value that can be encoded. Nothing
-//! outside this crate names the consensus library or the database below it.
+//! Commands are opaque serializable values; the crate has no domain knowledge. It is built on
+//! openraft and redb, and no other crate depends on either through it. A caller implements
+//! [`Machine`] and drives it through [`Node`]. A proposed batch is appended to the log, replicated
+//! to a quorum, applied on every replica, and then answered.
 //!
-//! Reading order: [`machine`] (what a caller implements), [`node`] (what a caller uses),
-//! [`membership`], [`config`], [`error`], [`status`], [`leadership`], [`env`] (clock, disk, sockets
-//! and threads as traits, so that a simulation runs the same code), then the inside: `assembly` and
-//! `self_test` and `bootstrap` (how a node starts), `members` and `formation` (whom it may trust),
-//! `dismissal` (when it is no member any more), `supervisor`, `types`, `codec`, `levels`,
-//! `database`, the log (`log_store`, `log_writer`, `journal`, `log_filler`, `log_rows`,
-//! `log_files`), `snapshot`, `partial`, `archive` and `restore` (backups), `offline` and `recover`
-//! (a directory that no master has open), `state_machine`, `trail` (what was applied, on record),
-//! `quarantine` and `divergence` (masters whose states differ), `building`, `reads`, `failover`,
-//! `registry`, `upkeep`, `quorum_loss`, `handover`, `room`, `watchdog`, `network`, and [`runtime`].
+//! Public modules:
+//!
+//! - `machine`, `node`: the state machine trait and the handle to the local replica
+//! - `config`, `error`, `status`: settings and limits, error types, monitoring data
+//! - `membership`: cluster formation and membership changes
+//! - `leadership`: leader tracking, fast failover and leadership transfer
+//! - `adapter`: openraft types, encodings, and the disk, network and thread traits that let a
+//!   simulation run the same code
+//!
+//! Internal modules:
+//!
+//! - `lifecycle`: startup, background tasks and shutdown
+//! - `log`: the Raft log, a write-ahead journal in front of a database
+//! - `apply`: applying committed entries, linearizable reads and the audit log
+//! - `snapshot`: snapshot storage, transfer and backups
+//! - `network`: gRPC between peers
+//! - `health`: disk monitoring and detection of diverged replicas
+//! - `offline`: inspection, recovery and restore of a stopped master's work directory
 
-/// What of the consensus library's own lines is worth a reader's time, as a filter of `tracing`:
-/// none. It calls a task an error that still talks to a core which was told to stop, and whatever
-/// really breaks comes back to this crate, which ends the process with a line of its own.
+/// A `tracing` filter that disables openraft's own logging. openraft logs errors during a normal
+/// shutdown, when a task still uses the stopped core. Real failures are returned to this crate,
+/// which logs them and exits.
 pub const LOG_FILTER: &str = "openraft=off";
 
 pub mod adapter;

@@ -1,5 +1,4 @@
-//! What the caller of this crate implements, and the values that cross that border. Must not
-//! know how entries are stored or sent. Next: `node.rs`.
+//! The state machine trait that callers implement, and the types that it exchanges with the log.
 
 use std::fmt::Debug;
 
@@ -19,36 +18,37 @@ pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// function of its arguments alone: no clock, no randomness, no iteration over hashed maps, no
 /// floating point. An implementation cannot know which replica leads.
 pub trait Machine: Default + Send + Sync + 'static {
-    /// What callers ask for.
+    /// A request to change the state.
     type Command: Serialize + DeserializeOwned + Clone + Debug + Send + Sync + 'static;
-    /// What they are told. Its encoding enters the digest, so it must be deterministic too.
+    /// The result of a command. Its encoding enters the digest, so it must be deterministic too.
     type Response: Serialize + DeserializeOwned + Clone + Debug + Send + Sync + 'static;
-    /// What the leader's shell shall do. Dropped on a replica without a sink, so each effect that
-    /// must not be lost has to be derivable from the state.
+    /// A side effect for the leader to execute. Replicas without a sink drop effects, so any effect
+    /// that must not be lost has to be derivable from the state.
     type Effect: Debug + Send + 'static;
-    /// A cheap, immutable image of the state.
+    /// A cheap, immutable snapshot of the state.
     type Frozen: Send + Sync + 'static;
 
-    /// The highest feature level that this program knows. A change of what `apply` does, or of the
-    /// bytes of a snapshot, comes with a level of its own.
+    /// The highest feature level that this build supports. Any change to the behaviour of `apply`
+    /// or to the snapshot encoding needs a new level.
     const LEVEL: u32 = 1;
 
-    /// The level in force. It only rises, by a command, once all members know it.
+    /// Returns the active feature level. It only rises, through a command, once all members support
+    /// the new level.
     fn level(&self) -> u32 {
         1
     }
 
-    /// The level with which a command came.
+    /// Returns the feature level that a command requires.
     fn needs(_: &Self::Command) -> u32 {
         1
     }
 
-    /// The level that a command brings into force, if it is that command.
+    /// Returns the feature level that a command activates, if any.
     fn raises(_: &Self::Command) -> Option<u32> {
         None
     }
 
-    /// Applies one log entry. Infallible: a refused command is a response.
+    /// Applies one log entry. This cannot fail: a rejection is a response.
     ///
     /// Returns exactly one pair per command, in order.
     fn apply(
@@ -57,11 +57,12 @@ pub trait Machine: Default + Send + Sync + 'static {
         batch: &Batch<Self::Command>,
     ) -> Vec<(Self::Response, Vec<Self::Effect>)>;
 
-    /// Takes an image of the state. Called under the apply lock: a few milliseconds at most.
+    /// Takes a snapshot of the state. Runs under the apply lock, so it must take a few milliseconds
+    /// at most.
     fn freeze(&self) -> Self::Frozen;
 
-    /// The image as bytes, the same on every replica at the same index. Each chunk holds at most
-    /// [`CHUNK_BYTES_MAX`] bytes.
+    /// Serializes a snapshot. The bytes must be identical on every replica at the same index, and
+    /// each chunk holds at most [`CHUNK_BYTES_MAX`] bytes.
     fn chunks(frozen: &Self::Frozen) -> impl Iterator<Item = Chunk>;
 
     /// Rebuilds the state from its chunks.
@@ -74,11 +75,11 @@ pub trait Machine: Default + Send + Sync + 'static {
 /// The payload of one log entry: commands, and the times the leader stamped on them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch<C> {
-    /// Cluster time: stands still while there is no leader, never goes back.
+    /// Cluster time, which is monotonic and does not advance while there is no leader.
     pub at: Timestamp,
     /// Wall time of the leader, for display only.
     pub wall: Timestamp,
-    /// Applied in this order.
+    /// The commands, in the order of application.
     pub commands: Vec<C>,
 }
 
@@ -86,34 +87,34 @@ pub struct Batch<C> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk(pub Vec<u8>);
 
-/// A snapshot that no replica can have written.
+/// A snapshot that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("snapshot cannot be read: {reason}")]
 pub struct CorruptSnapshot {
-    /// What is wrong, for the log.
+    /// Description of the problem.
     pub reason: String,
 }
 
 impl CorruptSnapshot {
-    /// A snapshot that is corrupt for this reason.
+    /// Creates the error with the given reason.
     pub fn new(reason: impl ToString) -> Self {
         Self { reason: reason.to_string() }
     }
 }
 
-/// The answer to a proposal that was committed by a quorum and applied here.
+/// The result of a proposal that was committed by a quorum and applied locally.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed<R> {
-    /// Position of the entry.
+    /// Log index of the entry.
     pub index: LogIndex,
     /// One response per command of the batch, in order.
     pub responses: Vec<R>,
 }
 
-/// One applied entry, as a sink sees it (see [`crate::Node::assume`]).
+/// An applied entry, as delivered to the leader's sink (see [`crate::Node::become_leader`]).
 #[derive(Debug)]
 pub struct AppliedBatch<M: Machine> {
-    /// Position of the entry.
+    /// Log index of the entry.
     pub index: LogIndex,
     /// Cluster time of the entry.
     pub at: Timestamp,

@@ -1,5 +1,5 @@
-//! The handle on this process's own replica: propose, read, lead, hand over, stop. How it starts
-//! is in `assembly.rs`. Must not know what is replicated. Next: `config.rs`.
+//! The handle to the local replica: proposals, reads, leadership, status and shutdown. Startup is
+//! in `lifecycle/assembly.rs`.
 
 use std::io;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ use crate::snapshot::download::Partial;
 use crate::snapshot::store::SnapshotStore;
 use crate::status::{PeerStatus, Status, Timing};
 
-/// This process's replica. Clones are handles on the same one.
+/// The local replica. Clones share the same replica.
 pub struct Node<M: Machine> {
     pub(crate) inner: Arc<Inner<M>>,
 }
@@ -50,7 +50,7 @@ impl<M: Machine> Clone for Node<M> {
     }
 }
 
-/// What all handles share.
+/// State shared by all clones of a `Node`.
 pub(crate) struct Inner<M: Machine> {
     pub(crate) config: NodeConfig,
     pub(crate) timing: Timing,
@@ -64,7 +64,7 @@ pub(crate) struct Inner<M: Machine> {
     pub(crate) network: Arc<dyn Network>,
     pub(crate) dialer: Dialer<M>,
     pub(crate) mailbox: Arc<Mailbox>,
-    /// Held by whoever changes the members.
+    /// Serializes membership changes.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) barrier: Barrier,
@@ -79,7 +79,7 @@ pub(crate) struct Inner<M: Machine> {
 }
 
 impl<M: Machine> Drop for Inner<M> {
-    /// A node that was dropped without a shutdown must not go on listening.
+    /// Stops the listener and the tasks even if `shutdown` was never called.
     fn drop(&mut self) {
         self.closing.cancel();
     }
@@ -90,13 +90,13 @@ impl<M: Machine> Node<M> {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Proposes one batch and waits until it is committed by a quorum and applied here.
+    /// Proposes one batch and waits until it is committed by a quorum and applied locally.
     ///
-    /// There is no deadline: while a quorum is missing this waits until the leadership ends. A
-    /// caller that gives up earlier must treat the outcome as unknown.
+    /// There is no deadline: without a quorum this waits until leadership ends. A caller that stops
+    /// waiting must treat the outcome as unknown.
     ///
     /// # Errors
-    /// [`ProposeError`]; all but `Unknown` say that nothing was proposed.
+    /// Every [`ProposeError`] except `Unknown` guarantees that nothing was proposed.
     pub async fn propose(
         &self,
         batch: Batch<M::Command>,
@@ -112,7 +112,7 @@ impl<M: Machine> Node<M> {
         if bytes.len() > limit {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), limit });
         }
-        // Held until the answer, so that `apply` finds the batch in memory.
+        // Kept alive until the response, so that `apply` need not decode the batch.
         let batch = Arc::new(batch);
         let config = &self.inner.config;
         let deadline = Instant::now() + config.election_timeout_max();
@@ -123,7 +123,7 @@ impl<M: Machine> Node<M> {
             if !matches!(written, Err(ProposeError::NoQuorum)) {
                 return written;
             }
-            // A new leader refuses until a quorum has acknowledged it: soon, if there is one.
+            // A new leader rejects proposals until a quorum has acknowledged it, so retry briefly.
             let acknowledged = metrics.borrow_watched().last_quorum_acked;
             let is_lost =
                 acknowledged.is_some_and(|at| at.elapsed() > config.election_timeout_max());
@@ -131,7 +131,7 @@ impl<M: Machine> Node<M> {
             if is_lost || Instant::now() >= deadline {
                 return written;
             }
-            // Every attempt changes some metric, so only this one is worth another.
+            // Every attempt changes some metric, so retry only on a new acknowledgement.
             let acknowledging = async {
                 while metrics.borrow_and_update().last_quorum_acked == before {
                     metrics.changed().await?;
@@ -155,8 +155,8 @@ impl<M: Machine> Node<M> {
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
                 Err(not_leading(forward.leader_id, forward.reason))
             }
-            // The entry left this node's log, but another node may have committed it; or the
-            // core ended while the entry was on its way.
+            // The entry was dropped from this node's log but another node may have committed it, or
+            // the core stopped while the entry was in flight.
             Err(
                 RaftError::APIError(
                     ClientWriteError::LogEntryDiscarded(_)
@@ -168,20 +168,20 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// Waits until everything that was committed before the call is applied here. Only the leader
-    /// can tell. Concurrent callers share one round.
+    /// Waits until everything committed before the call is applied locally. Works only on the
+    /// leader. Concurrent callers share one ReadIndex round.
     ///
     /// # Errors
-    /// [`ProposeError`], never `Unknown`: reading changes nothing.
+    /// Any [`ProposeError`] except `Unknown`, since a read changes nothing.
     pub async fn read_barrier(&self) -> Result<LogIndex, ProposeError> {
         self.expect_sound()?;
         self.inner.barrier.pass().await
     }
 
-    /// Whether the state may be read: not while it is known to differ from that of a majority.
+    /// Checks that the state may be read, i.e. is not known to differ from the majority's.
     ///
     /// # Errors
-    /// `NoQuorum`, until it is rebuilt.
+    /// `NoQuorum` until the state is rebuilt.
     pub fn expect_sound(&self) -> Result<(), ProposeError> {
         match self.inner.audited.found() {
             Some(_) => Err(ProposeError::NoQuorum),
@@ -189,11 +189,11 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// Applied entries with what came of them, as far as they are on record: those of one file,
-    /// the newest of which has age 0, oldest first. None where there is no such file.
+    /// Reads the entries of one audit log file, oldest first. The newest file has `age` 0. Returns
+    /// `None` if there is no such file.
     ///
     /// # Errors
-    /// Whatever the disk says, or that an entry there cannot be read.
+    /// An I/O error, or `InvalidData` if an entry cannot be decoded.
     pub async fn recorded(
         &self,
         age: usize,
@@ -201,25 +201,25 @@ impl<M: Machine> Node<M> {
         self.inner.trail.read::<M>(age).await
     }
 
-    /// The first entry of each file of that record, the newest file first.
+    /// Returns the first index of each audit log file, newest file first.
     ///
     /// # Errors
-    /// Whatever the disk says.
+    /// Any I/O error.
     pub async fn record_begins(&self) -> io::Result<Vec<LogIndex>> {
         self.inner.trail.begins().await
     }
 
-    /// The parts of that record in which nothing is missing or was changed, up to an entry.
+    /// Returns the ranges of the audit log up to `upto` whose digest chain is intact.
     ///
     /// # Errors
-    /// Whatever the disk says.
+    /// Any I/O error.
     pub async fn verify_record(&self, upto: LogIndex) -> io::Result<Vec<Stretch>> {
         self.inner.trail.verify(upto).await
     }
 
-    /// Whether the disk is full and nobody with room can lead instead: then only what frees
-    /// something should be proposed. Otherwise this node is about to hand over, and has room
-    /// for what comes until then.
+    /// Returns whether the disk is full and no voter with free space can take over. In that case
+    /// only commands that free space should be proposed. If another voter can take over, this node
+    /// is about to transfer leadership and its disk reserve covers the writes until then.
     #[must_use]
     pub fn lacks_room(&self) -> bool {
         let (id, timeout) = (self.inner.config.id.0, self.inner.config.election_timeout_max());
@@ -228,14 +228,14 @@ impl<M: Machine> Node<M> {
             && !handover::is_room_elsewhere(&self.inner.raft, id, timeout, is_full)
     }
 
-    /// Changes the state of this replica alone, as a fault of its memory would. For tests of what
-    /// finds that.
+    /// Modifies this replica's state outside the log, as a memory fault would. For tests of
+    /// divergence detection.
     #[doc(hidden)]
     pub fn damage(&self, fault: impl FnOnce(&mut M)) {
         self.inner.state.damage(fault);
     }
 
-    /// Who leads, and every change of it.
+    /// Subscribes to leadership changes.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
@@ -246,18 +246,18 @@ impl<M: Machine> Node<M> {
         self.inner.state.read(f)
     }
 
-    /// As [`Node::read`], with the last entry in the state.
+    /// Like [`Node::read`], but also passes the applied index.
     pub fn read_at<T>(&self, f: impl FnOnce(LogIndex, &M) -> T) -> T {
         self.inner.state.read_at(f)
     }
 
-    /// The applied position and an image of the state there.
+    /// Returns the applied index and an in-memory snapshot of the state at that index.
     #[must_use]
     pub fn freeze(&self) -> (LogIndex, M::Frozen) {
         self.inner.state.freeze()
     }
 
-    /// Waits until an entry behind this one is applied. Without end where none ever is.
+    /// Waits until an entry after `index` is applied, which may be never.
     pub async fn applied_after(&self, index: LogIndex) {
         let mut applied = self.inner.state.applied();
         let is_behind = |last: &Option<LogId>| last.is_some_and(|last| last.index > index.0);
@@ -266,13 +266,13 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// Takes office for `term`: waits until an entry of that term (its blank one at the latest) is
-    /// applied, then, under the apply lock, installs a fresh sink and runs `f`. Nothing applied
-    /// after what `f` sees is missing in the sink. The former sink ends; this one ends with the
-    /// first entry of a later term.
+    /// Starts acting as the leader of `term`. Waits until an entry of that term is applied (at the
+    /// latest its blank entry), then installs a new sink and runs `f`, both under the apply lock.
+    /// The sink thus receives every entry applied after the state that `f` sees. It replaces the
+    /// previous sink and closes at the first entry of a later term.
     ///
     /// # Errors
-    /// `NotLeader` as soon as this node does not lead that term any more, `Stopped`.
+    /// `NotLeader` as soon as this node no longer leads that term, or `Stopped`.
     pub async fn assume<T>(
         &self,
         term: Term,
@@ -302,12 +302,12 @@ impl<M: Machine> Node<M> {
         self.inner.state.install_sink(term.0, f).ok_or(ProposeError::NotLeader { leader: None })
     }
 
-    /// Hands leadership to `to`, or to the voter that answers and has the longest known log, and
-    /// waits until this node no longer leads.
+    /// Transfers leadership to `to`, or else to the responsive voter with the longest known log,
+    /// and waits until this node no longer leads.
     ///
     /// # Errors
-    /// `NotLeader` when this node does not lead, `NoQuorum` when there is nobody to lead instead,
-    /// `Unknown` when the peer did not take over within two election timeouts.
+    /// `NotLeader` if this node does not lead, `NoQuorum` if there is no other voter, `Unknown` if
+    /// the peer did not take over within two election timeouts.
     pub async fn transfer_leadership(&self, to: Option<MasterId>) -> Result<(), ProposeError> {
         let mut leadership = self.leadership();
         let term = match *leadership.borrow_and_update() {
@@ -335,21 +335,21 @@ impl<M: Machine> Node<M> {
             .map_err(|_| ProposeError::Stopped)?;
         let timeout = self.inner.config.election_timeout_max() * 2;
         let is_gone = |now: &Leadership| *now != Leadership::Leading { term };
-        // Nothing borrowed may stay until the next await.
+        // The watch guard must not be held across an await.
         let gone = async { leadership.wait_for(is_gone).await.map(drop) };
         match tokio::time::timeout(timeout, gone).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(ProposeError::Stopped),
             Err(_) => {
-                // The handover alone has ended what this node can do as a leader.
+                // After starting a transfer, openraft no longer acts as leader in this term.
                 handover::abdicate(&self.inner.raft, term.0, target).await;
                 Err(ProposeError::Unknown)
             }
         }
     }
 
-    /// Until when a handover of the leadership may last that this node takes part in: while
-    /// nobody is known to lead before that, somebody will in a moment.
+    /// Returns the deadline of an ongoing leadership transfer that this node knows of. Until then,
+    /// callers can expect a new leader shortly.
     #[must_use]
     pub fn handover_deadline(&self) -> Option<Instant> {
         self.inner.heard.handover_deadline()
@@ -364,8 +364,8 @@ impl<M: Machine> Node<M> {
         builder::build(&inner.raft, &inner.state, inner.config.heartbeat).await
     }
 
-    /// The highest feature level that this node and every other member have announced; 0 while one
-    /// was not met since this node's start.
+    /// Returns the highest feature level that all members support, or 0 if some member has not been
+    /// in contact since this node started.
     #[must_use]
     pub fn common_level(&self) -> u32 {
         let metrics = self.inner.raft.server_metrics();
@@ -376,17 +376,17 @@ impl<M: Machine> Node<M> {
         known.map_or(M::LEVEL, |known| known.min(M::LEVEL))
     }
 
-    /// The cluster id, once one was stored.
+    /// Returns the cluster id, once it is stored.
     #[must_use]
     pub fn cluster_id(&self) -> Option<String> {
         self.inner.handshake.cluster_id()
     }
 
-    /// Stores the cluster id durably; from then on peers of another cluster are refused. The
-    /// same id again changes nothing.
+    /// Stores the cluster id durably. From then on, peers of other clusters are rejected.
+    /// Idempotent.
     ///
     /// # Errors
-    /// [`ClusterIdError::Other`] when another one is stored.
+    /// [`ClusterIdError::Other`] if a different id is stored.
     pub async fn set_cluster_id(&self, id: &str) -> Result<(), ClusterIdError> {
         match self.cluster_id() {
             Some(known) if known == id => return Ok(()),
@@ -402,13 +402,13 @@ impl<M: Machine> Node<M> {
         Ok(())
     }
 
-    /// The public address that a peer announced when it was last met.
+    /// Returns the public address that a peer last announced.
     #[must_use]
     pub fn peer_advertise(&self, id: MasterId) -> Option<String> {
         self.inner.handshake.advertise_of(id.0)
     }
 
-    /// What this node says about itself.
+    /// Returns this node's current status.
     #[must_use]
     pub fn status(&self) -> Status {
         let inner = &self.inner;
@@ -432,7 +432,7 @@ impl<M: Machine> Node<M> {
             })
             .collect();
         let last_quorum_ack = if is_leading && is_sole_voter {
-            // Its own word is the quorum, and nobody acknowledges it.
+            // A sole voter is its own quorum and receives no acknowledgements.
             Some(Duration::ZERO)
         } else {
             metrics.last_quorum_acked.map(|at| at.elapsed())
@@ -467,9 +467,9 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// Stops listening, ends the consensus core and closes both files, so that the directory may
-    /// be opened again when this returns. Other handles answer `Stopped` from then on. Does not
-    /// hand leadership over; see [`Node::transfer_leadership`].
+    /// Stops the listener and the consensus core and closes the files, so that the directory can be
+    /// reopened once this returns. Other handles then return `Stopped`. Does not transfer
+    /// leadership; see [`Node::transfer_leadership`].
     pub async fn shutdown(self) {
         let inner = &self.inner;
         inner.closing.cancel();
@@ -479,7 +479,7 @@ impl<M: Machine> Node<M> {
             if let Err(error) = task.await
                 && error.is_panic()
             {
-                tracing::error!(%error, "a task of the node panicked");
+                tracing::error!(%error, "a Raft background task panicked");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What a node says about itself. Next: `env.rs`.
+//! The status that a node reports for monitoring.
 
 use std::time::Duration;
 
@@ -8,98 +8,96 @@ use crate::health::divergence::Compared;
 use crate::health::quarantine::Diverged;
 use crate::leadership::Leadership;
 
-/// The state of a node at one moment; each number is read for itself.
+/// The status of a node. The fields are read one by one, not atomically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// This node.
+    /// This node's id.
     pub id: MasterId,
-    /// The newest term that it knows.
+    /// The newest known term.
     pub term: Term,
-    /// Who leads.
+    /// The current leader, as this node sees it.
     pub leadership: Leadership,
     /// Last entry in its log; `None` while the log is empty.
     pub last_log: Option<LogIndex>,
-    /// Last entry that it knows to be committed.
+    /// Last entry known to be committed.
     pub committed: Option<LogIndex>,
-    /// Last entry that its state contains.
+    /// Last applied entry.
     pub applied: Option<LogIndex>,
-    /// The digest chain: equal on all nodes at the same index.
+    /// The applied index and the digest chain at it, which is equal on all nodes at the same index.
     pub digest: (LogIndex, [u8; 32]),
     /// Last entry in its newest snapshot.
     pub snapshot: Option<LogIndex>,
-    /// Last entry that its log no longer holds.
+    /// Last entry purged from the log.
     pub purged: Option<LogIndex>,
     /// The other members.
     pub peers: Vec<PeerStatus>,
-    /// Median of the recent groups of the log, each of which is one synced write.
+    /// Median duration of recent group commits, each of which is one synced write.
     pub commit_p50: Option<Duration>,
-    /// 99th percentile of the recent groups of the log.
+    /// 99th percentile of the duration of recent group commits.
     pub commit_p99: Option<Duration>,
     /// Time since a quorum last acknowledged this node as leader; `None` unless it leads.
     pub last_quorum_ack: Option<Duration>,
-    /// Time since this node last knew that it missed nothing that was committed: since a quorum
-    /// acknowledged it, or since the leader was heard. `None` while it knew of no leader.
+    /// Upper bound on staleness: the time since a quorum acknowledged this leader, or since this
+    /// follower's last message from a leader. `None` if there was neither.
     pub age: Option<Duration>,
     /// The cluster id, once known.
     pub cluster_id: Option<String>,
-    /// The timing in force.
+    /// The timing in effect.
     pub timing: Timing,
-    /// What was done about leaders whose connections ended.
+    /// Fast failover counters.
     pub failover: FailoverCounts,
-    /// For how long a write to the log has not returned, once that is longer than the longest
-    /// election timeout: then this node neither leads nor votes.
+    /// How long a log write has been blocked, once that exceeds the longest election timeout. A
+    /// stalled node neither leads nor votes.
     pub disk_stalled: Option<Duration>,
-    /// Chunks of snapshots that came in since the start, and those that were there already when a
-    /// transfer went on.
+    /// Snapshot chunks received since startup, and chunks skipped by resuming a transfer.
     pub chunks: (u64, u64),
-    /// Whether its disk is full: then it leads only if nobody else can.
+    /// Whether the disk is full. If so, this node leads only if no other can.
     pub is_full: bool,
-    /// How its state was found to differ from that of a majority; until it is rebuilt it is not
-    /// read, and this node neither leads nor votes.
+    /// The divergence from the majority, if one was detected. Until its state is rebuilt, this node
+    /// serves no reads and neither leads nor votes.
     pub quarantine: Option<Diverged>,
-    /// How far states were compared.
+    /// Progress of the state comparisons.
     pub compared: Compared,
-    /// How often a follower of this process had lost entries that it acknowledged.
+    /// Number of times that a follower of this process had lost acknowledged entries.
     pub follower_losses: u64,
 }
 
-/// Intervals that hold for this start, after the disk was measured.
+/// The timing in effect, adjusted to the disk's fsync latency at startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
     /// Interval of the leader's heartbeats.
     pub heartbeat: Duration,
     /// Shortest election timeout; the longest is twice it.
     pub election_timeout: Duration,
-    /// 99th percentile of the small synced writes with which the disk was measured.
+    /// 99th percentile of the small synced writes measured at startup.
     pub sync_p99: Duration,
 }
 
-/// What this node did since its start about leaders whose connections ended (see
-/// `failover.rs`).
+/// Counters of fast failover since startup (see `leadership/failover/`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FailoverCounts {
     /// Probes that found the leader's process dead.
     pub found_dead: u64,
     /// Probes that found it alive.
     pub found_alive: u64,
-    /// Probes that proved neither.
+    /// Inconclusive probes.
     pub found_unknown: u64,
-    /// Leaderships on which this node gave up its lease.
+    /// Number of times that this node released its lease on a dead leader.
     pub leases_released: u64,
-    /// Elections that it stood for without waiting for a timeout. One that no quorum wanted
-    /// counts, too, and leaves the term as it was.
+    /// Elections started without waiting for a timeout. Includes those that failed at the pre-vote
+    /// and left the term unchanged.
     pub fast_elections: u64,
 }
 
 /// Another member, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// The member.
+    /// The member's id.
     pub id: MasterId,
     /// Its peer address.
     pub address: String,
-    /// Public address that it announced, once it was met.
+    /// The public address that it announced, if it has been in contact.
     pub advertise: Option<String>,
-    /// Last entry that is known to be on its disk; only while this node leads.
+    /// Last entry known to be on its disk. Only the leader tracks this.
     pub matched: Option<LogIndex>,
 }

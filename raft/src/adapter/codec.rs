@@ -1,10 +1,9 @@
-//! Bytes of everything that reaches a disk or a peer. The formats are ours (see
-//! `proto/holdfast/raft.proto`), so the consensus library may change its types without changing a
-//! byte here; its own serialisation is used nowhere. Must not know where the bytes go.
-//! Next: `database.rs`.
+//! Encodes and decodes the Raft data that is stored or sent to peers. The formats are ours (see
+//! `proto/holdfast/raft.proto`) and openraft's serialization is never used, so an openraft upgrade
+//! cannot change them.
 //!
-//! A batch is MessagePack with field names: it can be read without this program and grows by
-//! fields with defaults. Everything around it is protobuf.
+//! A batch is MessagePack with field names, which is self-describing and can gain fields with
+//! defaults. Everything around it is protobuf.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,10 +26,10 @@ use crate::adapter::types::{
 };
 use crate::machine::{Batch, Machine};
 
-/// Version of the entries that this program writes, and the highest that it reads.
+/// Entry format version that this build writes, and the highest that it reads.
 pub(crate) const ENTRY_VERSION: u32 = 1;
 
-/// Bytes that this program cannot read.
+/// A decoding failure.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum Undecodable {
     #[error("not the expected encoding: {0}")]
@@ -62,7 +61,7 @@ fn required<T>(field: Option<T>, name: &'static str) -> Result<T, Undecodable> {
 }
 
 pub(crate) fn encode_batch<C: Serialize>(batch: &Batch<C>) -> Bytes {
-    // The log keeps it for a while and counts its length: not with the room that it grew in.
+    // The log caches these bytes and accounts for their length, so drop the spare capacity.
     Bytes::copy_from_slice(&pack(batch))
 }
 
@@ -70,9 +69,9 @@ pub(crate) fn decode_batch<C: DeserializeOwned>(bytes: &[u8]) -> Result<Batch<C>
     rmp_serde::from_slice(bytes).map_err(|error| Undecodable::Encoding(error.to_string()))
 }
 
-/// MessagePack with field names.
+/// Serializes a value as MessagePack with field names.
 pub(crate) fn pack<T: Serialize>(value: &T) -> Vec<u8> {
-    rmp_serde::to_vec_named(value).expect("commands and responses are plain data, memory takes it")
+    rmp_serde::to_vec_named(value).expect("serializing plain data to memory cannot fail")
 }
 
 pub(crate) fn log_id_to_wire(id: &LogId) -> wire::LogId {
@@ -199,11 +198,11 @@ pub(crate) fn append_from_wire<M: Machine>(
     let previous = from.previous.as_ref().map(log_id_from_wire);
     let entries: Vec<Entry<M>> =
         from.entries.into_iter().map(entry_from_wire::<M>).collect::<Result<_, _>>()?;
-    // The library takes this for granted, and would leave a gap in the log without a word.
+    // openraft assumes consecutive indexes and would silently leave a gap in the log.
     let mut last = previous.map(|id| id.index);
     for entry in &entries {
         let found = entry.log_id.index;
-        // Nothing comes after the last number there is, whatever a peer says.
+        // The index comes from a peer, so guard against overflow.
         let expected = last.map_or(Some(0), |last| last.checked_add(1));
         if expected != Some(found) {
             return Err(Undecodable::Gap { expected: expected.unwrap_or(u64::MAX), found });

@@ -1,5 +1,5 @@
-//! The async runtime of the consensus library: tokio, with random numbers from the operating
-//! system, or from a seed while a simulation has opened one on this thread. Next: `types.rs`.
+//! The async runtime for openraft: tokio, with random numbers from the operating system or, in a
+//! simulation, from a thread-local seed.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -17,17 +17,17 @@ thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// While it lives, every random number that [`random`] gives on this thread follows from a seed.
-/// A simulation runs all its hosts on one thread, so this covers them all.
+/// A guard that makes [`random`] deterministic on this thread. A simulation runs all its hosts on
+/// one thread, so one guard covers them all.
 #[derive(Debug)]
 pub struct Seeded {
     previous: Option<u64>,
-    // The seed belongs to the thread that set it.
+    // The seed is thread-local, so the guard must not be `Send`.
     not_send: PhantomData<*const ()>,
 }
 
 impl Seeded {
-    /// Draws follow from `seed` until the value is dropped.
+    /// Derives random numbers from `seed` until the guard is dropped.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self { previous: SEED.replace(Some(seed)), not_send: PhantomData }
@@ -40,7 +40,7 @@ impl Drop for Seeded {
     }
 }
 
-/// The next random number: of the seed if there is one, else of the operating system.
+/// Returns a random number, from the seed if one is set and otherwise from the operating system.
 #[must_use]
 pub fn random() -> u64 {
     match SEED.get() {
@@ -109,7 +109,7 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::is_panic(join_error)
     }
     fn thread_rng() -> Self::ThreadLocalRng {
-        // The library's own generator, so that no second version of its random crate is named.
+        // Use openraft's generator, to avoid depending on its version of `rand`.
         Numbers::scope(random(), async { Numbers::thread_rng() })
             .now_or_never()
             .expect("a future without a suspension point is ready at once")

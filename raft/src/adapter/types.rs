@@ -1,5 +1,4 @@
-//! The consensus library's types, filled in for a machine. Must not know the disk or the wire.
-//! Next: `codec.rs`.
+//! Instantiates openraft's generic types for a `Machine`.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -17,17 +16,17 @@ use crate::adapter::runtime::Runtime;
 use crate::apply::state_machine::StateMachine;
 use crate::machine::{Batch, Machine};
 
-/// What the membership says about a member.
+/// A member's record in the membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Peer {
-    /// Where its peers reach it.
+    /// The member's peer address.
     pub(crate) addr: String,
-    /// Its data directory; 0 for an initial member, whose peers know it from its formation.
+    /// The store id of its data directory. 0 for an initial member, whose store id is exchanged
+    /// during cluster formation.
     pub(crate) store: u64,
 }
 
-/// Candidate of a term. The standard kind: at most one leader per term, as terms are understood
-/// everywhere else. Cannot be changed once data exists.
+/// Standard Raft leader id, with at most one leader per term. Cannot be changed once data exists.
 pub(crate) type LeaderId = leader_id_std::LeaderId<u64, u64>;
 pub(crate) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
@@ -39,7 +38,7 @@ pub(crate) type Payload<M> = EntryPayload<Proposal<<M as Machine>::Command>, u64
 pub(crate) type Entry<M> = openraft::Entry<CommittedLeaderId, Payload<M>>;
 pub(crate) type Raft<M> = openraft::Raft<Types<M>, StateMachine<M>>;
 
-/// The set of types for machine `M`. Never a value that means something.
+/// openraft's type configuration for machine `M`. A marker type.
 pub(crate) struct Types<M>(PhantomData<fn() -> M>);
 
 impl<M: Machine> RaftTypeConfig for Types<M> {
@@ -64,7 +63,7 @@ impl<M: Machine> RaftTypeConfig for Types<M> {
     type ErrorSource = BoxedErrorSource;
 }
 
-// By hand, because a derive would ask the same of `M`.
+// Implemented by hand because a derive would add the same bounds to `M`.
 impl<M> fmt::Debug for Types<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Types")
@@ -98,9 +97,9 @@ impl<M> Ord for Types<M> {
     }
 }
 
-/// A batch in the log. The bytes are what is stored, sent and digested. The decoded value is
-/// held by whoever proposes it, so the leader applies it from memory and the log's cache does
-/// not keep every batch twice.
+/// A batch in the log. The bytes are stored, sent and digested. The decoded batch is owned by the
+/// proposer, so the leader applies it without decoding and the log cache does not hold each batch
+/// twice.
 pub(crate) struct Proposal<C> {
     bytes: Bytes,
     decoded: Weak<Batch<C>>,
@@ -119,7 +118,7 @@ impl<C> Proposal<C> {
 }
 
 impl<C: serde::de::DeserializeOwned> Proposal<C> {
-    /// The batch: from memory while its proposer waits, else decoded.
+    /// Returns the proposer's copy of the batch if it is still alive, and otherwise decodes it.
     pub(crate) fn batch(&self) -> Result<Arc<Batch<C>>, Undecodable> {
         match self.decoded.upgrade() {
             Some(batch) => Ok(batch),

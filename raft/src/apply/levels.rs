@@ -1,10 +1,9 @@
-//! Features that came with a later program. A command that an older one does not know is proposed
-//! only when every member has announced that it knows it; a member that finds one all the same
-//! (because it was taken back to an older program) stops, and says which it needs. Must not know
-//! what a feature is. Next: `database.rs`.
+//! Feature levels for rolling upgrades. A new kind of command is proposed only after every member
+//! has announced support for it. A member that meets one anyway, after a downgrade, stops and
+//! reports the level that it needs.
 //!
-//! Layout: a batch of commands above level 1 begins with one more field, `needs`, before those of
-//! [`Batch`]: whoever decodes it without a look at that ignores the field.
+//! Encoding: a batch above level 1 has an extra first field, `needs`, before those of [`Batch`]. A
+//! plain `Batch` decoder ignores it.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -15,7 +14,7 @@ use crate::adapter::codec::pack;
 use crate::error::ProposeError;
 use crate::machine::{Batch, Machine};
 
-/// How a batch begins that needs a level: a map of four, and the name of its first field.
+/// Prefix of a batch above level 1: a MessagePack map of four fields, and the first field's name.
 const STAMP: &[u8] = b"\x84\xa5needs";
 
 #[derive(Serialize)]
@@ -26,13 +25,13 @@ struct Stamped<'a, C> {
     commands: &'a [C],
 }
 
-/// What a batch needs of whoever applies it.
+/// Returns the feature level required to apply a batch.
 fn needs<M: Machine>(batch: &Batch<M::Command>) -> u32 {
     let needs = |command| M::needs(command).max(M::raises(command).unwrap_or_default());
     batch.commands.iter().map(needs).max().unwrap_or_default().max(1)
 }
 
-/// The bytes of a batch.
+/// Encodes a batch, with its required level if that is above 1.
 pub(crate) fn encode<M: Machine>(batch: &Batch<M::Command>) -> Bytes {
     match needs::<M>(batch) {
         1 => crate::adapter::codec::encode_batch(batch),
@@ -43,13 +42,13 @@ pub(crate) fn encode<M: Machine>(batch: &Batch<M::Command>) -> Bytes {
     }
 }
 
-/// The level that the bytes of a batch need.
+/// Returns the level that an encoded batch requires, or `u32::MAX` if the level is unreadable.
 pub(crate) fn needed(bytes: &[u8]) -> u32 {
     let level = bytes.strip_prefix(STAMP).map(rmp_serde::from_read::<_, u32>);
     level.map_or(1, |level| level.unwrap_or(u32::MAX))
 }
 
-/// Whether a batch may be proposed where `level` is in force and all members know `known`.
+/// Checks that a batch may be proposed when `level` is active and all members support `known`.
 pub(crate) fn check<M: Machine>(
     batch: &Batch<M::Command>,
     level: u32,
@@ -72,7 +71,7 @@ mod tests {
     use super::*;
     use crate::adapter::codec;
 
-    /// Bytes that a released version wrote must decode for ever.
+    /// Bytes written by a released version must always decode.
     #[test]
     fn golden_bytes_of_a_stamped_batch() {
         let (at, wall) = (Timestamp::from_nanos(5), Timestamp::from_nanos(6));

@@ -1,7 +1,6 @@
-//! Linearizable reads: a round of the leader's heartbeats proves that it still led when the read
-//! began (ReadIndex, Raft dissertation §6.4). Never a lease: fast failover gives leases up.
-//! The library gives the index; `network/confirmations.rs` gives the proof.
-//! Must not know what is read. Next: `failover.rs`.
+//! Linearizable reads: a round of heartbeats proves that the leader still led when the read began
+//! (ReadIndex, Raft dissertation section 6.4). Lease reads would be unsafe, because fast failover
+//! releases leases early. openraft supplies the index and `network/confirmations.rs` the proof.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,15 +19,15 @@ use crate::membership::peers::Members;
 
 type Answer = Result<LogIndex, ProposeError>;
 
-/// Where readers wait. One round serves every reader that came before the round began; those
-/// that come while it runs share the next one.
+/// Batches readers. One round serves all readers that arrived before it began; those that arrive
+/// during a round share the next one.
 #[derive(Clone)]
 pub(crate) struct Barrier {
     waiting: mpsc::UnboundedSender<oneshot::Sender<Answer>>,
 }
 
 impl Barrier {
-    /// The barrier, and the task that serves it until the last handle is gone.
+    /// Returns the barrier and the task that serves it until the barrier is dropped.
     pub(crate) fn new<M: Machine>(
         raft: Raft<M>,
         members: Arc<Members>,
@@ -38,7 +37,7 @@ impl Barrier {
         (Self { waiting }, serve(raft, members, timeout, readers))
     }
 
-    /// Returns when everything that was committed before the call is applied here.
+    /// Waits until everything committed before the call is applied locally.
     pub(crate) async fn pass(&self) -> Answer {
         let (answer, passed) = oneshot::channel();
         self.waiting.send(answer).map_err(|_| ProposeError::Stopped)?;
@@ -62,14 +61,14 @@ async fn serve<M: Machine>(
             Err(_) => Err(ProposeError::NoQuorum),
         };
         for reader in served {
-            // A reader that gave up does not mind.
+            // The reader may have dropped its receiver.
             let _ = reader.send(answer.clone());
         }
     }
 }
 
 async fn round<M: Machine>(raft: &Raft<M>, members: &Members) -> Answer {
-    // Before the library is asked, so that the heartbeats which it sends for this read count.
+    // Taken before calling openraft, so that the heartbeats it sends for this read count.
     let began = members.confirmations.now();
     let linearizer =
         raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(|error| refusal(&error))?;
@@ -105,7 +104,7 @@ fn refusal<M: Machine>(
     }
 }
 
-/// Why a node that was asked does not lead, in our words.
+/// Converts openraft's reason for forwarding a request into a `ProposeError`.
 pub(crate) fn not_leading(leader: Option<u64>, reason: ForwardReason) -> ProposeError {
     match reason {
         ForwardReason::LeaseExpired => ProposeError::NoQuorum,

@@ -1,7 +1,6 @@
-//! Room on the own disk. A master whose disk runs full gives leadership away while it can still
-//! write, and leads again when there is room; so the others go on, and the last thing that a full
-//! disk refuses is what frees something. For that some room is kept back in a file of its own,
-//! which goes when the disk is full. Must not know what is written. Next: `watchdog.rs`.
+//! Monitors free disk space and keeps a reserve in a preallocated file, which is deleted when the
+//! disk fills up. The reserve lets a master with a full disk transfer leadership and still commit
+//! commands that free space.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -11,18 +10,18 @@ use std::time::Duration;
 
 use crate::adapter::env::Disk;
 
-/// Name of the file that keeps room back.
+/// Name of the reserve file.
 const FILE: &str = "headroom";
-/// Bytes that it keeps.
+/// Size of the reserve file.
 const KEPT_BYTES: u64 = 2 << 20;
-/// Below so many free bytes a disk is full.
+/// The disk counts as full below this many free bytes.
 const FULL_BYTES: u64 = 1 << 20;
-/// With so many free bytes beside what is kept back it is full no more.
+/// The disk stops counting as full at this many free bytes in addition to the reserve.
 const FREE_BYTES: u64 = 2 << 20;
-/// Time between two looks.
+/// Interval between checks.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// Whether the own disk is full.
+/// Tracks whether the local disk is full and manages the reserve file.
 pub(crate) struct Room {
     path: PathBuf,
     dir: PathBuf,
@@ -32,7 +31,7 @@ pub(crate) struct Room {
 
 impl fmt::Debug for Room {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Room").field("is_full", &self.is_full()).finish_non_exhaustive()
+        f.debug_struct("DiskReserve").field("is_full", &self.is_full()).finish_non_exhaustive()
     }
 }
 
@@ -45,14 +44,14 @@ impl Room {
         self.is_full.load(Ordering::Acquire)
     }
 
-    /// Looks at the disk. Once before anything is written at a start: what was kept back is for
-    /// that, too.
+    /// Checks the free space and creates or releases the reserve. Also runs before the first write
+    /// at startup, which may need the reserve.
     pub(crate) fn look(&self) {
         let free = match self.disk.free_bytes(&self.dir) {
             Ok(Some(free)) => free,
             Ok(None) => return,
             Err(error) => {
-                tracing::debug!(%error, "the free room of the disk is not known");
+                tracing::debug!(%error, "cannot determine the free disk space");
                 return;
             }
         };
@@ -62,10 +61,10 @@ impl Room {
             self.fill_up(free, is_kept);
         } else if free >= needed {
             if !is_kept && let Err(error) = self.disk.reserve(&self.path, KEPT_BYTES) {
-                tracing::debug!(%error, "no room is kept back");
+                tracing::debug!(%error, "cannot create the disk reserve file");
             }
             if self.is_full.swap(false, Ordering::AcqRel) {
-                tracing::info!(free, "the disk has room again: this master may lead");
+                tracing::info!(free, "the disk has free space again: this master may lead");
             }
         }
     }
@@ -75,16 +74,16 @@ impl Room {
             tracing::error!(
                 free,
                 dir = %self.dir.display(),
-                "the disk is full: this master leads only if nobody else can, and takes nothing \
-                 that needs room"
+                "the disk is full: this master leads only if no other can, and rejects writes \
+                 that need space"
             );
         }
         if is_kept && let Err(error) = self.disk.remove(&self.path) {
-            tracing::warn!(%error, "the room that was kept back is not given free");
+            tracing::warn!(%error, "cannot remove the disk reserve file");
         }
     }
 
-    /// Looks again and again. Never returns.
+    /// Checks the disk periodically. Never returns.
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {
             tokio::time::sleep(EVERY).await;

@@ -1,9 +1,8 @@
-//! Whether the own state was found to differ from that of a majority. Then nobody may read it,
-//! and this node neither votes nor leads until it is rebuilt. Outlives a restart. Must not know
-//! how a difference is found. Next: `divergence.rs`.
+//! Records that the local state differs from the majority's. A quarantined node serves no reads and
+//! neither votes nor leads until its state is rebuilt, even across restarts.
 //!
-//! Layout of the file: the line `holdfast quarantine 1`, then one line with the index and the two
-//! digests in hexadecimal. It is there as long as the quarantine lasts.
+//! The marker file exists for the duration of the quarantine. It holds the line `holdfast
+//! quarantine 1`, then a line with the index and the two digests in hexadecimal.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,19 +14,19 @@ use tokio::sync::watch;
 use crate::adapter::env::{Disk, Environment, OpenError};
 use crate::snapshot::store::Checksum;
 
-/// Name of the file.
+/// Name of the marker file.
 const FILE: &str = "quarantine";
 const MAGIC: &str = "holdfast quarantine 1";
 
-/// A state that is not that of the others.
+/// A difference between the local state and the majority's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Diverged {
-    /// Where it was found.
+    /// The index at which it was detected.
     pub index: LogIndex,
-    /// The own digest there: of the log's commands and answers, or, when those are equal, of the
-    /// whole state.
+    /// The local digest: that of the chain of commands and responses or, if the chains are equal,
+    /// that of the whole state.
     pub ours: [u8; 32],
-    /// The same of a majority.
+    /// The majority's corresponding digest.
     pub theirs: [u8; 32],
 }
 
@@ -38,7 +37,7 @@ pub(crate) struct Quarantine {
 }
 
 impl Quarantine {
-    /// As it was when the directory was last used.
+    /// Loads the quarantine status from the work directory.
     pub(crate) fn open(environment: &Environment, dir: &Path) -> io::Result<Self> {
         let (path, disk) = (dir.join(FILE), environment.disk.clone());
         let found = match disk.holds_data(&path)? {
@@ -60,7 +59,7 @@ impl Quarantine {
         self.found.subscribe()
     }
 
-    /// Begins at once, and then makes sure that a restart does not end it.
+    /// Starts the quarantine in memory at once, then persists it.
     pub(crate) fn begin(&self, found: Diverged) {
         self.found.send_replace(Some(found));
         let (ours, theirs) = (hex(&found.ours), hex(&found.theirs));
@@ -68,25 +67,25 @@ impl Quarantine {
             index = found.index.0,
             ours,
             theirs,
-            "the state of this master differs from that of the majority: it is not read any more, \
-             and rebuilt from the leader's snapshot"
+            "the state of this master differs from that of the majority: it is quarantined and \
+             will be rebuilt from the leader's snapshot"
         );
         let text = format!("{MAGIC}\n{} {ours} {theirs}\n", found.index);
         if let Err(error) = write(self.disk.as_ref(), &self.path, text.as_bytes()) {
-            tracing::warn!(%error, "the quarantine was not written down");
+            tracing::warn!(%error, "cannot write the quarantine file");
         }
     }
 
-    /// The state was replaced.
+    /// Ends the quarantine after the state was replaced.
     pub(crate) fn end(&self) {
         if self.found.send_replace(None).is_none() {
             return;
         }
-        // If it comes back after a power cut, the state is replaced once more.
+        // If a power failure undoes the removal, the state is merely rebuilt again.
         if let Err(error) = self.disk.remove(&self.path) {
-            tracing::warn!(%error, "the note of the quarantine was not removed");
+            tracing::warn!(%error, "cannot remove the quarantine file");
         }
-        tracing::info!("the state of this master was rebuilt: it takes part again");
+        tracing::info!("the state of this master was rebuilt: the quarantine has ended");
     }
 }
 
@@ -104,7 +103,7 @@ fn open(disk: &dyn Disk, path: &Path) -> io::Result<Box<dyn crate::adapter::env:
     })
 }
 
-/// What cannot be read was cut off; that there is a file says enough.
+/// Reads the marker file. A torn file still means quarantine, with zeroed details.
 fn read(disk: &dyn Disk, path: &Path) -> io::Result<Diverged> {
     let file = open(disk, path)?;
     let length = usize::try_from(file.len()?.min(1024)).unwrap_or_default();
@@ -148,7 +147,7 @@ mod tests {
         assert_eq!(quarantine.found(), Some(found));
         quarantine.end();
         assert!(!quarantine.is_on() && !open().is_on());
-        // A note that a power cut left behind half-written is one all the same.
+        // A marker torn by a power failure still counts.
         std::fs::write(dir.path().join(FILE), "holdfast quar").unwrap();
         assert_eq!(open().found(), Some(Diverged::default()));
     }

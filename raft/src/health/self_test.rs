@@ -1,6 +1,5 @@
-//! The disk, measured at each start: an election needs several syncs within its timeout, and a
-//! timeout below a sync's time would never give a leader. Must not know what is stored.
-//! Next: `bootstrap.rs`.
+//! Measures fsync latency at each start. An election needs several fsyncs within its timeout, so
+//! with too short a timeout a slow disk would never elect a leader.
 
 use std::io;
 use std::path::Path;
@@ -16,21 +15,20 @@ use crate::error::StartError;
 use crate::status::Timing;
 
 const FILE: &str = "sync-test";
-/// Writes that are measured.
+/// Number of writes to measure.
 const WRITES: usize = 50;
-/// On a slow disk fewer have to do, so that the start does not wait for them all.
+/// Minimum number of writes. A slow disk stops here once `TIME_BUDGET` is used up.
 const WRITES_MIN: usize = 10;
 const PATIENCE: Duration = Duration::from_millis(500);
 const BLOCK: [u8; 4096] = [0x5a; 4096];
 
-/// The timeout shall hold this many of the slowest syncs.
+/// The election timeout must cover this many fsyncs at the 99th percentile.
 const SYNCS_PER_TIMEOUT: u32 = 4;
-/// How far a slow disk raises the timing. Beyond that the disk is at fault.
+/// Upper bounds for the raised timing. A disk that needs more is considered faulty.
 const HEARTBEAT_MAX: Duration = Duration::from_millis(200);
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
-/// Measures the disk and returns the timing that it allows, with one warning if that is slower
-/// than what was configured.
+/// Measures the disk and returns the timing to use. Warns if it is slower than configured.
 pub(crate) async fn timing(
     environment: &Environment,
     config: &NodeConfig,
@@ -54,13 +52,13 @@ pub(crate) async fn timing(
     Ok(timing)
 }
 
-/// The configured timing, raised where the timeout does not hold enough syncs.
+/// Returns the configured timing, raised if the election timeout covers too few fsyncs.
 fn adapted(heartbeat: Duration, election_timeout: Duration, sync_p99: Duration) -> Timing {
     let wanted = sync_p99.saturating_mul(SYNCS_PER_TIMEOUT).min(ELECTION_TIMEOUT_MAX);
     if wanted <= election_timeout {
         return Timing { heartbeat, election_timeout, sync_p99 };
     }
-    // As the defaults do: three heartbeats within the shortest timeout.
+    // Keep the default ratio of three heartbeats per election timeout.
     let heartbeat = heartbeat.max((wanted / 3).min(HEARTBEAT_MAX));
     Timing { heartbeat, election_timeout: wanted, sync_p99 }
 }
@@ -103,7 +101,7 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// Heartbeat and timeout after a measurement, in milliseconds.
+    /// Checks the heartbeat and timeout, in milliseconds, that result from a measurement.
     fn check(configured: (u64, u64), sync_p99: u64, expected: (u64, u64)) {
         let timing = adapted(millis(configured.0), millis(configured.1), millis(sync_p99));
         let found = (timing.heartbeat, timing.election_timeout);

@@ -1,7 +1,7 @@
-//! Watches the own disk. A leader whose log cannot be written still answers heartbeats, and the
-//! cluster would wait for it for ever; so it hands its leadership over, and a node with a stalled
-//! disk neither votes nor stands for election until the disk answers again. Must not know what
-//! is written. A node whose state is in quarantine is treated alike. Next: `network.rs`.
+//! Takes an unhealthy node out of leadership. A leader with a stalled disk still sends heartbeats,
+//! so the cluster would wait for it forever. The watchdog transfers leadership and disables
+//! elections while the disk is stalled or the state is quarantined, and also while the disk is full
+//! if another voter has space.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::network::Handshake;
 
-/// Whether and since when the own disk is stalled, for those who would promise something.
+/// The start of the current disk stall, if any. A stalled node rejects vote requests.
 #[derive(Debug, Default)]
 pub(crate) struct Stall(Mutex<Option<Instant>>);
 
@@ -43,13 +43,13 @@ pub(crate) struct Watchdog<M: Machine> {
     pub(crate) audited: Arc<Audited<M>>,
     pub(crate) room: Arc<Room>,
     pub(crate) handshake: Arc<Handshake>,
-    /// A write that takes longer is a stall: the longest election timeout.
+    /// A write that takes longer counts as a stall. Equals the longest election timeout.
     pub(crate) timeout: Duration,
-    /// Time between two looks.
+    /// Interval between checks.
     pub(crate) heartbeat: Duration,
 }
 
-/// A leadership that was given up, and to whom.
+/// A leadership transfer that the watchdog started.
 #[derive(Debug, Clone, Copy)]
 struct Resigned {
     term: u64,
@@ -58,13 +58,14 @@ struct Resigned {
 }
 
 impl<M: Machine> Watchdog<M> {
-    /// Never returns.
+    /// Checks the node's health periodically. Never returns.
     pub(crate) async fn run(self) {
         let (mut resigned, mut was_fit) = (None, true);
         loop {
             let due = Instant::now() + self.heartbeat;
             tokio::time::sleep_until(due).await;
-            // The whole process stood still, and its writer has not had its turn yet.
+            // The whole process was paused, so give the writer time to finish before blaming the
+            // disk.
             if due.elapsed() > self.timeout / 2 {
                 continue;
             }
@@ -79,14 +80,14 @@ impl<M: Machine> Watchdog<M> {
             if !is_fit {
                 resigned = self.resign(resigned).await;
             }
-            // What ends a leadership is a vote, which a stalled disk does not take.
+            // Stepping down writes a vote, which would block on a stalled disk.
             if since.is_none() {
                 resigned = self.conclude(resigned).await;
             }
         }
     }
 
-    /// Whether the own disk is full, and another voter may lead that has room.
+    /// Returns whether the local disk is full and another voter with free space can lead.
     fn gives_way(&self) -> bool {
         let is_full = |id: u64| self.handshake.is_full(id);
         self.room.is_full() && is_room_elsewhere(&self.raft, self.id, self.timeout, is_full)
@@ -100,20 +101,20 @@ impl<M: Machine> Watchdog<M> {
         match since {
             Some(since) => {
                 let stalled = since.elapsed();
-                tracing::error!(?stalled, "the disk does not answer: this node leads no more");
+                tracing::error!(?stalled, "the disk does not answer: this master will not lead");
             }
             None => tracing::info!("the disk answers again"),
         }
     }
 
-    /// The term that this node leads.
+    /// Returns the current term if this node is the leader.
     fn led_term(&self) -> Option<u64> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.state.is_leader().then(|| metrics.vote.leader_id().term())
     }
 
-    /// Hands over what this node leads, once in a term. Alone it leads on: there is no other.
+    /// Starts a leadership transfer, once per term. A sole voter keeps leading.
     async fn resign(&self, before: Option<Resigned>) -> Option<Resigned> {
         let Some(term) = self.led_term() else { return before };
         if before.is_some_and(|before| before.term == term) {
@@ -122,7 +123,7 @@ impl<M: Machine> Watchdog<M> {
         let is_full = |id: u64| self.handshake.is_full(id);
         let to = best_successor(&self.raft, self.id, self.timeout, is_full);
         let Some(to) = to else { return before };
-        // First of all: from here on this node does not say that it leads.
+        // Stop reporting leadership first, since the transfer may block.
         self.heard.resign(term);
         self.heard.note_handover();
         if let Err(error) = self.raft.trigger().transfer_leader(to).await {
@@ -131,7 +132,7 @@ impl<M: Machine> Watchdog<M> {
         Some(Resigned { term, to, at: Instant::now() })
     }
 
-    /// Ends a leadership that nobody has taken over.
+    /// Steps down if the successor has not taken over within the timeout.
     async fn conclude(&self, resigned: Option<Resigned>) -> Option<Resigned> {
         let Resigned { term, to, at } = resigned?;
         if self.led_term() != Some(term) {

@@ -1,5 +1,4 @@
-//! Giving leadership up: to whom, and what becomes of a leader that nobody succeeds. Must not
-//! know why. Next: `watchdog.rs`.
+//! Leadership transfer: chooses the successor, and steps down if it does not take over.
 
 use std::time::Duration;
 
@@ -12,8 +11,8 @@ use tokio::sync::oneshot;
 use crate::adapter::types::{LogId, Raft, Types, Vote};
 use crate::machine::Machine;
 
-/// The other voter that answers, has room on its disk, and has the longest known log; only a
-/// leader knows one.
+/// Picks the best other voter: responsive first, then with free disk space, then with the longest
+/// known log. Returns `None` unless this node leads.
 pub(crate) fn best_successor<M: Machine>(
     raft: &Raft<M>,
     me: u64,
@@ -33,7 +32,7 @@ pub(crate) fn best_successor<M: Machine>(
         .max_by_key(|id| (is_answering(id), !is_full(*id), matched.get(id).copied().flatten()))
 }
 
-/// Whether another voter may lead that has room on its disk.
+/// Returns whether another voter with free disk space can lead.
 pub(crate) fn is_room_elsewhere<M: Machine>(
     raft: &Raft<M>,
     me: u64,
@@ -48,21 +47,22 @@ pub(crate) fn is_room_elsewhere<M: Machine>(
             let at = answered.get(&id).copied().flatten();
             at.is_some_and(|at| at.elapsed() < timeout) && !is_full(id)
         }),
-        // Who does not lead does not know who answers: it stands back while somebody leads.
+        // A follower cannot tell which peers respond, so it defers as long as there is a leader.
         None => metrics.current_leader.is_some(),
     }
 }
 
-/// Ends a leadership that was handed over to `to`, who did not take it. A leader that was told to
-/// hand over sends no heartbeats and takes no proposals in that term any more, but it does not
-/// stand for election again either; if its log is the longest, nobody else can win. So it votes
-/// for its successor in the next term, as if asked, and becomes a follower like any other. A vote
-/// that nobody counts harms nobody.
+/// Steps down after a transfer that `to` did not complete.
+///
+/// Once a transfer has started, openraft sends no heartbeats and accepts no proposals in that term,
+/// but does not campaign either. If this node has the longest log, no other can win. So it votes
+/// for the successor in the next term, as if asked to, which makes it an ordinary follower. An
+/// unrequested vote is safe in Raft.
 pub(crate) async fn abdicate<M: Machine>(raft: &Raft<M>, term: u64, to: u64) {
     let (answer, found) = oneshot::channel();
     let read = move |state: &RaftState<Types<M>>| {
         let last: Option<LogId> = state.log_ids.last().copied();
-        // The receiver goes only together with its caller.
+        // The receiver is gone only if the caller was cancelled.
         let _ = answer.send((*state.vote_ref(), last));
     };
     if raft.external_request(read).await.is_err() {
@@ -72,7 +72,7 @@ pub(crate) async fn abdicate<M: Machine>(raft: &Raft<M>, term: u64, to: u64) {
     if vote.leader_id().term() != term {
         return;
     }
-    tracing::info!(term, to, "nobody took the leadership over, this node gives it up");
+    tracing::info!(term, to, "the leadership transfer did not complete; stepping down");
     let request =
         VoteRequest { vote: Vote::new(term + 1, to), last_log_id, leadership_transfer: true };
     if let Err(error) = raft.vote(request).await {

@@ -1,5 +1,12 @@
-//! Who leads, as far as this node may claim to know. Must not know what leaders do.
-//! Next: `status.rs`.
+//! Tracks the current leader and publishes it as [`Leadership`].
+//!
+//! openraft keeps naming a leader until a new one is elected. `LeadershipWatcher` reports `Unknown`
+//! instead as soon as the leader has been silent for the longest election timeout, was found dead,
+//! or is this node and has resigned.
+//!
+//! - `failover/`: fast elections after the leader's process dies
+//! - `handover.rs`: choosing a successor and stepping down
+//! - `quorum_loss.rs`: pausing a leader that has lost its quorum
 
 pub(crate) mod failover;
 pub(crate) mod handover;
@@ -23,23 +30,23 @@ use tokio_util::sync::CancellationToken;
 use crate::adapter::types::{Types, Vote};
 use crate::machine::Machine;
 
-/// How long a leadership that is handed over may be nobody's: longer, and nobody took it.
+/// Time after which a leadership transfer is considered failed.
 const HANDOVER_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Who leads.
+/// The current leader, as far as this node knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leadership {
     /// This node leads.
     Leading {
-        /// Its term.
+        /// The term that this node leads.
         term: Term,
     },
-    /// Another node leads, was heard of within the longest election timeout, and has not been
+    /// Another node leads. It sent a message within the longest election timeout and has not been
     /// found dead since.
     Following {
         /// The leader.
         leader: MasterId,
-        /// Its term.
+        /// The leader's term.
         term: Term,
     },
     /// No leader is known, or the last one was found dead or has been silent for too long.
@@ -50,7 +57,7 @@ pub enum Leadership {
 }
 
 impl Leadership {
-    /// The newest term that this node knows.
+    /// Returns the newest term that this node knows.
     #[must_use]
     pub fn term(&self) -> Term {
         match self {
@@ -69,17 +76,17 @@ impl fmt::Display for Leadership {
     }
 }
 
-/// When a leader's message last came in, from which process, and whether that process was found
-/// dead after it.
+/// The last message from a leader: when it arrived, which process sent it, and whether that process
+/// was found dead afterwards.
 #[derive(Debug, Default)]
 pub(crate) struct Heard {
     last: Mutex<Option<Sign>>,
     awaited: AtomicBool,
     came: Notify,
     given_up: Notify,
-    /// The last own leadership that was given up before its term ended.
+    /// The last term in which this node resigned as leader.
     resigned: AtomicU64,
-    /// Until when the last handover that this node knows of may last.
+    /// Deadline of the last known leadership transfer.
     handover: Mutex<Option<Instant>>,
 }
 
@@ -99,7 +106,7 @@ impl Sign {
 }
 
 impl Heard {
-    /// Notes a message of the leader whose vote this is, sent by its process `boot`.
+    /// Records a message from the leader with this vote, sent by its incarnation `boot`.
     pub(crate) fn note(&self, vote: &Vote, boot: u64) {
         if !vote.is_committed() {
             return;
@@ -113,24 +120,24 @@ impl Heard {
             let at = Instant::now();
             *last = Some(Sign { term, leader, boot, at, is_given_up: false });
         }
-        // Thousands of messages a second: wake the watcher only when it waits for one.
+        // This runs thousands of times a second, so wake the watcher only if it is waiting.
         if self.awaited.swap(false, Ordering::AcqRel) {
             self.came.notify_one();
         }
     }
 
-    /// When a leader's message last came in.
+    /// Returns the time of the last message from a leader.
     pub(crate) fn last(&self) -> Option<Instant> {
         self.last.lock().map(|sign| sign.at)
     }
 
-    /// The process that was last heard under this vote.
+    /// Returns the incarnation that last sent a message with this vote.
     pub(crate) fn boot_of(&self, vote: &Vote) -> Option<u64> {
         (*self.last.lock()).filter(|sign| sign.is_of(vote)).map(|sign| sign.boot)
     }
 
-    /// Notes that the process behind this vote was found dead; its next message says otherwise.
-    /// Returns whether that is news.
+    /// Marks the leader with this vote as dead until its next message. Returns whether it was not
+    /// marked already.
     pub(crate) fn give_up(&self, vote: &Vote) -> bool {
         let mut last = self.last.lock();
         let Some(sign) = last.as_mut().filter(|sign| sign.is_of(vote)) else { return false };
@@ -139,23 +146,24 @@ impl Heard {
         is_news
     }
 
-    /// Whether the process behind this vote was found dead and has not been heard since.
+    /// Returns whether the leader with this vote was found dead and has sent nothing since.
     pub(crate) fn is_given_up(&self, vote: &Vote) -> bool {
         self.last.lock().is_some_and(|sign| sign.is_of(vote) && sign.is_given_up)
     }
 
-    /// Notes that this node leads in `term` no more, whatever its consensus core says.
+    /// Records that this node no longer leads `term`, regardless of the consensus core's state.
     pub(crate) fn resign(&self, term: u64) {
         self.resigned.fetch_max(term, Ordering::AcqRel);
         self.given_up.notify_one();
     }
 
-    /// Notes that a leader hands over to a peer, as it, the peer or a voter of theirs knows.
+    /// Records that a leadership transfer has started. Called on the leader, the successor and the
+    /// voters.
     pub(crate) fn note_handover(&self) {
         *self.handover.lock() = Some(Instant::now() + HANDOVER_TIME_MAX);
     }
 
-    /// Until when a handover that is under way may last.
+    /// Returns the deadline of an ongoing leadership transfer.
     pub(crate) fn handover_deadline(&self) -> Option<Instant> {
         (*self.handover.lock()).filter(|deadline| *deadline > Instant::now())
     }
@@ -170,7 +178,7 @@ impl Heard {
     }
 }
 
-/// Keeps what is announced true until the node closes.
+/// The task that keeps the published `Leadership` current until the node stops.
 pub(crate) struct Watcher {
     pub(crate) heard: Arc<Heard>,
     /// The longest election timeout.
@@ -219,7 +227,7 @@ impl Watcher {
     }
 }
 
-/// The verdict, and when it ends by itself.
+/// Returns the current leadership and the time at which it expires without further messages.
 fn judge<M: Machine>(
     metrics: &RaftServerMetrics<Types<M>>,
     heard: &Heard,

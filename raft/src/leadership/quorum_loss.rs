@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::adapter::types::Raft;
 use crate::machine::Machine;
 
-/// The term in which this node sends no entries, heartbeats or snapshots now; 0 for none.
+/// The term in which this node currently withholds entries, heartbeats and snapshots; 0 for none.
 #[derive(Debug, Default)]
 pub(crate) struct Silence(AtomicU64);
 
@@ -38,9 +38,10 @@ pub(crate) struct QuorumLoss<M: Machine> {
 }
 
 impl<M: Machine> QuorumLoss<M> {
-    /// Never returns.
+    /// Updates the silence periodically. Never returns.
     pub(crate) async fn run(self) {
-        // The term that needs a quorum, and since when: a new leader has no acknowledgement yet.
+        // The term being led and its start, which stands for the last acknowledgement until there
+        // is one.
         let (mut known, mut since) = (0, Instant::now());
         loop {
             tokio::time::sleep(self.heartbeat).await;
@@ -54,8 +55,8 @@ impl<M: Machine> QuorumLoss<M> {
         }
     }
 
-    /// The term that this node leads and the age of its last acknowledgement by a quorum. None
-    /// for a sole voter, which is its own quorum.
+    /// Returns the term that this node leads and the age of its last quorum acknowledgement. `None`
+    /// for a follower or a sole voter, which is its own quorum.
     fn led(&self) -> Option<(u64, Option<Duration>)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

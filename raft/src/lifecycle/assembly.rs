@@ -1,5 +1,5 @@
-//! How a node comes to life: files, checks, consensus core, listener, tasks, in this order; and
-//! how what was started is stopped. Must not know what is replicated. Next: `self_test.rs`.
+//! Starts a node: opens and checks the files, then starts the consensus core, the listener and the
+//! background tasks, in that order. Also stops the core and closes the files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -45,18 +45,18 @@ use crate::snapshot::store::SnapshotStore;
 use crate::status::Timing;
 
 impl<M: Machine> Node<M> {
-    /// Starts a node in the real world.
+    /// Starts a node on the operating system's disk and network.
     ///
     /// # Errors
-    /// [`StartError`], each one line for the operator.
+    /// See [`StartError`].
     pub async fn start(config: NodeConfig) -> Result<Self, StartError> {
         Self::start_in(config, Environment::os()).await
     }
 
-    /// Starts a node in a given world.
+    /// Starts a node in the given environment.
     ///
     /// # Errors
-    /// [`StartError`], each one line for the operator.
+    /// See [`StartError`].
     pub async fn start_in(
         config: NodeConfig,
         environment: Environment,
@@ -64,20 +64,20 @@ impl<M: Machine> Node<M> {
         Self::start_as(Entry::Found, config, environment).await
     }
 
-    /// Starts a node that waits to be added to a cluster, with [`Node::add_learner`] on its
-    /// leader; the initial members of `config` do not matter. A directory that was added goes on
-    /// as with [`Node::start`].
+    /// Starts a node that waits to be added to a cluster by [`Node::add_learner`] on the leader.
+    /// The initial members in `config` are ignored. A directory that was already added resumes as
+    /// with [`Node::start`].
     ///
     /// # Errors
-    /// [`StartError`], each one line for the operator.
+    /// See [`StartError`].
     pub async fn join(config: NodeConfig) -> Result<Self, StartError> {
         Self::join_in(config, Environment::os()).await
     }
 
-    /// As [`Node::join`], in a given world.
+    /// Like [`Node::join`], in the given environment.
     ///
     /// # Errors
-    /// [`StartError`], each one line for the operator.
+    /// See [`StartError`].
     pub async fn join_in(config: NodeConfig, environment: Environment) -> Result<Self, StartError> {
         let config = NodeConfig { peers: BTreeMap::new(), ..config };
         Self::start_as(Entry::Join, config, environment).await
@@ -97,8 +97,8 @@ impl<M: Machine> Node<M> {
         let log = LogStore::<M>::open(&environment, &files.log, &config.limits)?;
         let started = Self::start_on(log.clone(), room, entry, config, &environment, &files).await;
         if started.is_err() {
-            // The file is free again when the refusal is heard; whether it closes well does not
-            // matter any more.
+            // Release the file lock before returning. The startup error matters more than one from
+            // closing.
             drop(log.close().await);
         }
         started
@@ -134,7 +134,7 @@ impl<M: Machine> Node<M> {
             config.heartbeat,
         );
         let raft = core(&config, dialer.clone(), log.clone(), state.clone()).await?;
-        // Bound only now: whoever can connect finds a node that answers.
+        // Bind only now, so that any peer that can connect gets a response.
         let listener = match listen(environment, &config.listen).await {
             Ok(listener) => listener,
             Err(error) => {
@@ -171,7 +171,7 @@ impl<M: Machine> Node<M> {
             listener,
         };
         let node = Self::run(config, environment, parts);
-        // At once where it can be decided at once, so that a refusal is a refusal to start.
+        // Try formation once now, so that a wiped disk is reported as a startup error if possible.
         if let Err(error) = formation.step().await {
             node.shutdown().await;
             return Err(error);
@@ -183,7 +183,7 @@ impl<M: Machine> Node<M> {
         Ok(node)
     }
 
-    /// Starts the tasks of a node whose parts are all there.
+    /// Spawns the background tasks and builds the node.
     fn run(config: NodeConfig, environment: &Environment, mut parts: Parts<M>) -> Self {
         let closing = CancellationToken::new();
         let timeout = config.election_timeout_max();
@@ -253,7 +253,7 @@ impl<M: Machine> Node<M> {
     }
 }
 
-/// The members as the flags and the directory name them, before the core has started.
+/// Builds the member table from the configuration and the directory, before the core starts.
 fn members<M: Machine>(
     store: u64,
     config: &NodeConfig,
@@ -268,7 +268,8 @@ fn members<M: Machine>(
     members
 }
 
-/// What has come in of a newer snapshot than the own.
+/// Opens the partial snapshot download, and discards it unless it is newer than the stored
+/// snapshot.
 fn partial(
     environment: &Environment,
     dir: &Path,
@@ -280,7 +281,7 @@ fn partial(
     Ok(Arc::new(partial))
 }
 
-/// The consensus core on these parts.
+/// Starts the openraft core.
 async fn core<M: Machine>(
     config: &NodeConfig,
     dialer: Dialer<M>,
@@ -293,7 +294,7 @@ async fn core<M: Machine>(
     })
 }
 
-/// What several tasks look at.
+/// State shared by several tasks.
 #[derive(Default)]
 struct Shared {
     heard: Arc<Heard>,
@@ -303,7 +304,7 @@ struct Shared {
     changing: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// What a node is made of.
+/// The components from which a node's tasks are built.
 struct Parts<M: Machine> {
     timing: Timing,
     raft: Raft<M>,
@@ -318,7 +319,7 @@ struct Parts<M: Machine> {
     room: Arc<Room>,
     trail: Trail,
     is_joining: bool,
-    /// Taken by the task that serves it.
+    /// Taken by the server task.
     listener: Option<Box<dyn Listener>>,
 }
 
@@ -461,7 +462,7 @@ impl<M: Machine> Parts<M> {
             fatal,
             is_joining: self.is_joining,
         };
-        let listener = self.listener.take().expect("it is served once");
+        let listener = self.listener.take().expect("the server is started only once");
         network::serve(listener, service, config.limits.message_bytes, closing)
     }
 }
@@ -478,7 +479,7 @@ async fn listen(environment: &Environment, address: &str) -> Result<Box<dyn List
 
 pub(crate) async fn stop<M: Machine>(raft: &Raft<M>, log: &LogStore<M>, snapshots: &SnapshotStore) {
     if let Err(error) = raft.shutdown().await {
-        tracing::error!(%error, "the consensus core did not end well");
+        tracing::error!(%error, "the consensus core did not shut down cleanly");
     }
     let closed = log.close().await.and(snapshots.close());
     if let Err(error) = closed {

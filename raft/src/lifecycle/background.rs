@@ -1,5 +1,5 @@
-//! What a node does for itself in the background: notices that its consensus core has died, and
-//! bounds the log by bytes, since an entry may hold one call or a thousand.
+//! Background maintenance: detects that the consensus core has died, and bounds the log by bytes,
+//! since an entry may hold one call or a thousand.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::snapshot::store::SnapshotStore;
 
-/// How many times as long as it must be for the next snapshot the log may get: the rest of it
-/// serves followers that are a little late.
+/// The log may grow to this multiple of the snapshot threshold. The surplus serves slightly lagging
+/// followers.
 const KEPT: u64 = 4;
 
 pub(crate) struct Upkeep<M: Machine> {
@@ -29,10 +29,10 @@ pub(crate) struct Upkeep<M: Machine> {
 }
 
 impl<M: Machine> Upkeep<M> {
-    /// Runs until its core has ended, which is fatal unless the node closes.
+    /// Runs until the core stops, which is fatal unless the node is shutting down.
     pub(crate) async fn run(self) {
         let mut metrics = self.raft.metrics();
-        // Applied position when a snapshot was last asked for, so that it is asked for once.
+        // The applied index at the last snapshot request, to avoid duplicate requests.
         let mut asked = None;
         loop {
             let (running, snapshot, applied) = {
@@ -53,14 +53,14 @@ impl<M: Machine> Upkeep<M> {
         }
     }
 
-    /// A dead core in a living process would answer nobody and be missed by nobody.
+    /// Ends the process, which would otherwise look alive but serve nothing.
     fn ended(&self, error: &Fatal<Types<M>>) {
         if !self.closing.is_cancelled() {
             self.fatal.fatal(&FatalError::Consensus(error.to_string()));
         }
     }
 
-    /// Asks for a snapshot when one is due by bytes, and lets go of what is too old.
+    /// Triggers a snapshot when enough bytes have accumulated, and purges old entries.
     async fn shrink(
         &self,
         snapshot: Option<u64>,
@@ -68,10 +68,11 @@ impl<M: Machine> Upkeep<M> {
         asked: &mut Option<u64>,
     ) -> Result<(), Fatal<Types<M>>> {
         let due = self.limits.snapshot_log_bytes.max(self.snapshots.length());
-        // The first one of a life does not wait for as much as the last one has: the state may have
-        // shrunk since, and whoever is started often would apply the same long log each time.
+        // The first snapshot after a start ignores the previous snapshot's size. The state may have
+        // shrunk, and a node that restarts often would replay the same long log each time.
         let behind_max = if asked.is_some() { due } else { self.limits.snapshot_log_bytes };
-        // One that was asked for may be refused while a peer reads the last one.
+        // Count from the last request too, since it may be declined while a peer downloads the
+        // snapshot.
         if applied > snapshot && self.log.bytes_behind(snapshot.max(*asked)) > behind_max {
             *asked = applied;
             self.raft.trigger().snapshot().await?;

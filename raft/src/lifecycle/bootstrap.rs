@@ -1,5 +1,5 @@
-//! The first start of a directory and every later one: whose it is, and how a new cluster gets
-//! its members. Must not know the machine's state. Next: `supervisor.rs`.
+//! Checks at startup that the work directory is complete and belongs to this node and cluster,
+//! writes the identity of a new directory, and initializes a new cluster's membership.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::snapshot::store::SnapshotStore;
 
-/// The two files of a directory.
+/// Paths of the log and snapshot databases in a work directory.
 pub(crate) struct Files {
     pub(crate) log: PathBuf,
     pub(crate) snapshot: PathBuf,
@@ -30,7 +30,8 @@ impl Files {
         Self { log: dir.join("raft-log.redb"), snapshot: dir.join("raft-snapshot.redb") }
     }
 
-    /// Makes the directory. A log that is gone while its snapshot is there was not lost by us.
+    /// Creates the directory and removes unfinished files. The log is created first, so a snapshot
+    /// without a log means that the log was lost.
     pub(crate) fn prepare(&self, environment: &Environment, dir: &Path) -> Result<(), StartError> {
         let io = |path: &Path| {
             let path = path.to_owned();
@@ -51,7 +52,7 @@ impl Files {
         Ok(())
     }
 
-    /// The snapshot must reach as far as the log was purged, or the state between is lost.
+    /// Checks that the snapshot covers all purged entries. Otherwise state has been lost.
     pub(crate) fn compare<M: Machine>(
         &self,
         log: &LogStore<M>,
@@ -61,25 +62,24 @@ impl Files {
         let covered = snapshots.last();
         if covered < Some(purged) {
             let covered = covered.map_or("nothing".to_owned(), |last| last.index.to_string());
-            let reason =
-                format!("it reaches to {covered}, but the log was purged to {}", purged.index);
+            let reason = format!("it covers {covered}, but the log was purged to {}", purged.index);
             return Err(corrupt(&self.snapshot, reason));
         }
         Ok(())
     }
 }
 
-/// How a node without a history gets into a cluster.
+/// The way in which a node with an empty directory enters a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Entry {
-    /// It forms one with the initial members.
+    /// Forms a new cluster with the initial members.
     Found,
-    /// It waits until it is added to one.
+    /// Waits to be added to an existing cluster.
     Join,
 }
 
-/// The owner of the directory and the directory's random number: checked if they are there,
-/// written if they are not.
+/// Returns the directory's identity and its store id, a random number that identifies the
+/// directory. Validates them if they exist and writes them otherwise.
 pub(crate) async fn claim<M: Machine>(
     log: &LogStore<M>,
     snapshots: &SnapshotStore,
@@ -92,7 +92,7 @@ pub(crate) async fn claim<M: Machine>(
     let store = match log.store() {
         Some(store) => store,
         None => {
-            // Never 0, which says that there is none.
+            // 0 is reserved for "no store id".
             let store = runtime::random().max(1);
             log.set_store(store).await.map_err(io)?;
             store
@@ -116,7 +116,7 @@ fn claim_identity<M: Machine>(
             let owner = MasterId(identity.node);
             return Err(StartError::OtherNode { dir: dir.clone(), owner, id: config.id });
         }
-        // All of the initial members may have been replaced since.
+        // Include the current members, since all initial ones may have been replaced.
         let current = log.membership().or_else(|| snapshots.membership());
         let current = current.map(|membership| codec::membership_to_wire(&membership).members);
         let known = [&identity.peers[..], current.as_deref().unwrap_or_default()].concat();
@@ -148,7 +148,8 @@ fn claim_identity<M: Machine>(
     Ok(wire::Identity { version, node, peers, cluster_id: String::new(), lineage: 0 })
 }
 
-/// Members may move and join, so a difference is ignored; nothing in common is a mistake.
+/// Returns whether the lists have no member in common. Partial differences are normal, since
+/// members move and join.
 fn is_other_cluster(known: &[wire::Member], given: &BTreeMap<MasterId, String>) -> bool {
     let is_known = |(id, address): (&MasterId, &String)| {
         known.iter().any(|peer| peer.node == id.0 && peer.address == *address)
@@ -164,9 +165,9 @@ fn text<'a>(peers: impl Iterator<Item = (u64, &'a str)>) -> String {
     peers.map(|(id, address)| format!("{id}={address}")).collect::<Vec<_>>().join(",")
 }
 
-/// Gives a new cluster its first members, once they have met (see `formation.rs`). Each of them
-/// may do so: all write the same first entry, and whoever has heard of a leader or a vote already
-/// leaves it.
+/// Writes a new cluster's first membership, after formation (see `membership/formation.rs`). Every
+/// initial member may call this: all write the same first entry, and a node that has already seen a
+/// leader or a vote skips it.
 pub(crate) async fn form<M: Machine>(
     raft: &Raft<M>,
     identity: &wire::Identity,

@@ -1,6 +1,5 @@
-//! The tasks of a node, none of which may end while the process lives: a process whose listener
-//! or watcher is gone answers its peers just enough not to be missed. Must not know what the
-//! tasks do. Next: `types.rs`.
+//! Spawns a node's tasks and makes their unexpected end fatal. Without its listener or watchers a
+//! node would be broken, yet responsive enough that its peers would not notice.
 
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    /// Starts a task that sees the closing for itself, because it has things to do at its end.
+    /// Spawns a task that observes the shutdown token itself, because it has cleanup to do.
     pub(crate) fn spawn(
         &self,
         name: &'static str,
@@ -30,7 +29,7 @@ impl Supervisor {
         })
     }
 
-    /// Starts a task that is simply dropped when the node closes.
+    /// Spawns a task that is cancelled at shutdown.
     pub(crate) fn spawn_endless(
         &self,
         name: &'static str,
@@ -43,8 +42,8 @@ impl Supervisor {
     }
 }
 
-/// Rings when its task returns or panics before the node closes; not when the runtime drops the
-/// task, because then the process ends, or a test has ended it on purpose.
+/// Reports a fatal error if its task returns or panics before shutdown. A task dropped by the
+/// runtime is not reported, because the process is exiting or a test has killed the node.
 struct Alarm {
     name: &'static str,
     closing: CancellationToken,

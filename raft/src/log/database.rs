@@ -1,5 +1,4 @@
-//! The embedded database: opening a file with all its checks, and errors in our words. Must not
-//! know what the tables hold. Next: `log_store.rs`.
+//! Opens, verifies and compacts a redb database on the environment's disk, and converts its errors.
 
 use std::io;
 use std::path::Path;
@@ -11,20 +10,19 @@ use crate::adapter::codec::Undecodable;
 use crate::adapter::env::{Disk, File, OpenError};
 use crate::error::StartError;
 
-/// Pages kept in memory. What is read again and again, the log and the state keep themselves; the
-/// database's own default would hold a gigabyte.
+/// Size of redb's page cache. The log and the state cache hot data themselves, and redb's default
+/// is a gigabyte.
 const CACHE_BYTES: usize = 4 << 20;
-/// A file that was large once stays so: a single page in use at its end is enough. At the start it
-/// is compacted if it is longer than this, and than so many times what it holds.
+/// A redb file does not shrink while a single page at its end is in use. It is compacted at startup
+/// if it exceeds both this size and `COMPACT_MIN_RATIO` times its contents.
 const COMPACTED_FROM_BYTES: u64 = 256 << 20;
 const COMPACTED_FROM_TIMES: u64 = 4;
-/// Bytes after which a file is synced in the middle of a transaction. A sync of the journal waits
-/// for what the disk has been given before it: behind a whole snapshot it would count as a stall,
-/// and cost the leader its office.
+/// Bytes after which a file is synced in the middle of a transaction. A journal fsync waits for
+/// earlier writes to the disk, so behind a whole snapshot it would count as a stall and cost the
+/// leader its leadership.
 const UNSYNCED_BYTES_MAX: usize = 4 << 20;
 
-/// A file of our environment, in the database's terms. The lock against a second process is
-/// taken by the environment when it opens the file.
+/// Adapts an environment `File` to redb. The environment has already locked the file.
 #[derive(Debug)]
 struct Backend {
     file: Box<dyn File>,
@@ -59,13 +57,13 @@ impl StorageBackend for Backend {
     }
 }
 
-/// Opens a database, or makes one. Every page is checked against its checksum: without that a
-/// damaged file could panic, or lie, long after the start.
+/// Opens or creates a database and verifies every page's checksum. Otherwise a corrupt file could
+/// cause a panic or return wrong data long after startup.
 pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError> {
     let io = |source| StartError::Io { path: path.to_owned(), source };
     if !disk.holds_data(path).map_err(io)? {
-        // Under another name until it is complete: a power cut on the way must not leave a file
-        // that looks like a damaged one.
+        // Create it under a temporary name, so that a power failure cannot leave a file that looks
+        // corrupt.
         let unfinished = path.with_extension("new");
         let file = open_file(disk, &unfinished)?;
         file.set_len(0).map_err(io)?;
@@ -90,7 +88,7 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
     match compact(&mut database, path, length) {
         Ok(()) => Ok(database),
         Err(redb::Error::Io(error)) if error.kind() == io::ErrorKind::StorageFull => {
-            tracing::warn!(file = %path.display(), "there is no room to compact a file");
+            tracing::warn!(file = %path.display(), "not enough disk space to compact a file");
             drop(database);
             checked(open_file(disk, path)?)
         }
@@ -98,7 +96,8 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
     }
 }
 
-/// Shortens a file of this length if most of it is free, by transactions like any other.
+/// Compacts the file if most of it is free. Compaction uses ordinary transactions and is crash
+/// safe.
 fn compact(database: &mut Database, path: &Path, length: u64) -> Result<(), redb::Error> {
     let look = database.begin_write()?;
     let stats = look.stats()?;
@@ -111,7 +110,7 @@ fn compact(database: &mut Database, path: &Path, length: u64) -> Result<(), redb
     Ok(())
 }
 
-/// A file of the log, in our errors.
+/// Opens a file and maps failures to `StartError`.
 pub(crate) fn open_file(disk: &dyn Disk, path: &Path) -> Result<Box<dyn File>, StartError> {
     disk.open(path).map_err(|error| match error {
         OpenError::InUse => StartError::InUse { path: path.to_owned() },
@@ -136,12 +135,12 @@ fn refusal(path: &Path, error: DatabaseError) -> StartError {
     }
 }
 
-/// A file whose content this program cannot use.
+/// Returns the error for a file with unusable contents.
 pub(crate) fn corrupt(path: &Path, reason: impl ToString) -> StartError {
     StartError::Corrupt { path: path.to_owned(), reason: reason.to_string() }
 }
 
-/// Any error of the database while it runs.
+/// Converts a redb error to an I/O error.
 pub(crate) fn io_error(error: impl Into<redb::Error>) -> io::Error {
     match error.into() {
         redb::Error::Io(error) => error,
@@ -149,7 +148,7 @@ pub(crate) fn io_error(error: impl Into<redb::Error>) -> io::Error {
     }
 }
 
-/// Bytes that were readable when they were written.
+/// Converts a decoding failure of stored bytes to an I/O error.
 pub(crate) fn invalid_data(error: Undecodable) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }

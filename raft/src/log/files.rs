@@ -1,6 +1,5 @@
-//! The one way to open a log: its database and the journal in front of it, as one. Whoever reads
-//! a directory, running or not, comes through here. Must not know what the entries mean.
-//! Next: `log_filler.rs`.
+//! Opens the log's database and journal together and replays the journal's tail. Running nodes and
+//! offline tools both open the log through here.
 
 use std::path::Path;
 
@@ -16,7 +15,7 @@ use crate::log::rows::{IDENTITY, IDENTITY_VERSION, Stored};
 use crate::log::{database, journal, rows};
 use crate::machine::Machine;
 
-/// A log that was opened.
+/// An opened log and its contents.
 pub(crate) struct Opened<M: Machine> {
     pub(crate) database: Database,
     pub(crate) journal: Journal,
@@ -24,15 +23,15 @@ pub(crate) struct Opened<M: Machine> {
     pub(crate) stored: Stored<M>,
 }
 
-/// Opens the database, brings what the journal holds behind it into it, and reads it. A directory
-/// of a version without a journal gets one.
+/// Opens the database, replays the journal records that it lacks, and reads it. Creates the journal
+/// if the directory has none.
 pub(crate) fn open<M: Machine>(
     disk: &dyn Disk,
     path: &Path,
     journal_bytes: usize,
 ) -> Result<Opened<M>, StartError> {
     let io = |source| StartError::Io { path: path.to_owned(), source };
-    // The database is made first, so it was not lost by us.
+    // The database is created first, so a journal without one means that it was lost.
     if !disk.holds_data(path).map_err(io)? && journal::is_beside(disk, path).map_err(io)? {
         return Err(corrupt(path, "it is missing, while its journal is there"));
     }
@@ -45,9 +44,9 @@ pub(crate) fn open<M: Machine>(
             mark.renew();
             (segments, mark, records)
         }
-        // Making a journal would overwrite that one.
+        // Creating a journal would overwrite the existing one.
         None if journal::was_used(disk, path)? => {
-            return Err(corrupt(path, "it does not know the journal beside it, which is in use"));
+            return Err(corrupt(path, "it has no checkpoint for the existing journal"));
         }
         None => {
             let (segments, mark) = Segments::create(disk, path, journal_bytes)?;
@@ -59,7 +58,7 @@ pub(crate) fn open<M: Machine>(
     if let Some(identity) = &mut stored.identity
         && identity.version < IDENTITY_VERSION
     {
-        // From here on no program goes on with this log that would not look into the journal.
+        // Raise the version, so that builds without journal support refuse this log.
         identity.version = IDENTITY_VERSION;
         let raised = [meta(IDENTITY, identity)];
         rows::apply(&database, &raised, &mark, Durability::Immediate).map_err(io)?;

@@ -1,6 +1,5 @@
-//! Brings what the journal has made durable into the log's database, behind the writer's back:
-//! without a sync while there is time, and with one before a segment is used again. Must not know
-//! what the records mean. Next: `log_writer.rs`.
+//! Copies journal records to the log's database in the background. It syncs the database only
+//! before a journal segment is reused, or on request.
 
 use std::io;
 use std::sync::Arc;
@@ -13,24 +12,24 @@ use crate::error::FatalError;
 use crate::log::journal::{Mark, Record};
 use crate::log::rows::Rows;
 
-/// Records on their way into the database.
+/// Records to write to the database.
 pub(crate) struct Order {
     pub(crate) records: Vec<Record>,
-    /// The last group that they come from.
+    /// Sequence number of the last group among the records.
     pub(crate) upto: u64,
     pub(crate) then: Then,
 }
 
-/// What is due when they are there.
+/// The action to take after the records are written.
 pub(crate) enum Then {
     Nothing,
-    /// Everything is made durable, and the segment is free for its next generation.
+    /// Sync, and release the segment for its next generation.
     Renew {
         slot: usize,
     },
-    /// Everything is made durable.
+    /// Sync, and notify the sender.
     Sync(oneshot::Sender<()>),
-    /// Everything is made durable, and the database is closed.
+    /// Sync, and close the database.
     Close(oneshot::Sender<io::Result<()>>),
 }
 
@@ -38,15 +37,15 @@ pub(crate) struct Filler {
     pub(crate) rows: Arc<Rows>,
     pub(crate) mark: Mark,
     pub(crate) orders: mpsc::UnboundedReceiver<Order>,
-    /// Generations of the segments that are free.
+    /// Sends the new generation of each released segment to the writer.
     pub(crate) renewed: mpsc::UnboundedSender<u64>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) fatal: Arc<dyn FatalHook>,
 }
 
 impl Filler {
-    /// Runs until it is told to close, the writer is gone, or the database cannot be written.
-    /// What the writer waits for then does not come.
+    /// Runs until it is asked to close, the writer is gone, or a write fails. On failure the
+    /// writer's pending requests are dropped.
     pub(crate) async fn run(mut self) {
         while let Some(order) = self.orders.recv().await {
             let closing = match self.fill(order).await {
@@ -57,7 +56,7 @@ impl Filler {
                 }
             };
             if let Some(closed) = closing {
-                // Nobody waits any more when the receiver is gone.
+                // The caller may have dropped the receiver.
                 let _ = closed.send(self.rows.close());
                 return;
             }
@@ -93,7 +92,7 @@ impl Filler {
 }
 
 impl Drop for Filler {
-    /// The directory may be opened again, whoever still reads here.
+    /// Releases the file lock, even if readers still hold `rows`.
     fn drop(&mut self) {
         self.rows.abandon();
     }

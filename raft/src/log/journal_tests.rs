@@ -1,5 +1,4 @@
-//! The log with its journal: what a killed process leaves behind, damage, and directories of
-//! versions before the journal.
+//! Tests the log and its journal against crashes, corruption and directories without a journal.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,11 +21,11 @@ use crate::log::store::LogStore;
 
 const FILES: [&str; 4] =
     ["raft-log.redb", "raft-log-0.journal", "raft-log-1.journal", "raft-log.watermark"];
-/// A block and room for a few groups.
+/// A segment size that fits the header block and a few groups.
 const SMALL: usize = 8 << 10;
 
-/// Held while files are copied, and by whoever changes one: the writers run on threads of their
-/// own, and a killed process leaves what was there in one moment.
+/// Locked exclusively to copy the files and shared to write them. The writers have their own
+/// threads, and a crash image must be from one instant.
 static MOMENT: RwLock<()> = RwLock::new(());
 
 fn open(dir: &Path, journal_bytes: usize) -> Result<LogStore<Sum>, StartError> {
@@ -35,7 +34,7 @@ fn open(dir: &Path, journal_bytes: usize) -> Result<LogStore<Sum>, StartError> {
     LogStore::open(&environment, &dir.join(FILES[0]), &limits)
 }
 
-/// What a process leaves that is killed now.
+/// Copies the files as a crash at this instant would leave them.
 fn killed(dir: &Path) -> TempDir {
     let _moment = MOMENT.write();
     let copy = tempfile::tempdir().unwrap();
@@ -45,7 +44,7 @@ fn killed(dir: &Path) -> TempDir {
     copy
 }
 
-/// The system's disk, with moments.
+/// The real disk, with writes synchronized against `crash_image`.
 struct Copied;
 
 #[derive(Debug)]
@@ -94,8 +93,8 @@ async fn indexes(log: &mut LogStore<Sum>) -> Vec<u64> {
     entries.iter().map(RaftEntry::index).collect()
 }
 
-/// Entries, votes, truncations and purges over many segments, killed again and again. The process
-/// that goes on is once the killed one's successor, once the one that was not killed.
+/// Crashes repeatedly while writing entries, votes, truncations and purges over many segments.
+/// Rounds alternate between continuing from the crash image and from the original.
 #[tokio::test]
 async fn killed_process_leaves_everything_it_promised() {
     let mut dir = tempfile::tempdir().unwrap();
@@ -110,7 +109,7 @@ async fn killed_process_leaves_everything_it_promised() {
             next -= 2;
         }
         if round % 4 == 3 {
-            // Rides with what comes next.
+            // A purge is written with the next group.
             log.purge(id(next - 4)).await.unwrap();
             first = next - 3;
             append(&mut log, vec![entry(next, 2000)]).await;
@@ -130,7 +129,7 @@ async fn killed_process_leaves_everything_it_promised() {
     assert!(first > 100);
 }
 
-/// Under load, with groups of all sizes, one of them larger than a segment.
+/// Rotates segments with groups of many sizes, some larger than a segment.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn segments_take_turns_under_load() {
     let dir = tempfile::tempdir().unwrap();
@@ -159,7 +158,7 @@ fn flip(path: PathBuf, place: usize) {
     fs::write(path, bytes).unwrap();
 }
 
-/// A log of one group after the other, killed.
+/// Returns the crash image of a log with four groups.
 async fn groups() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path(), SMALL).unwrap();
@@ -175,7 +174,7 @@ async fn groups() -> TempDir {
 async fn damage_is_told_and_nothing_is_changed() {
     type Damage = fn(&Path);
     let damages: [(&str, &str, Damage); 10] = [
-        ("raft-log-0.journal", "group 1 is damaged or gone, group 2 is whole", |dir| {
+        ("raft-log-0.journal", "group 1 is damaged or missing, but group 2 is intact", |dir| {
             flip(dir.join("raft-log-0.journal"), 4096 + 100);
         }),
         ("raft-log-0.journal", "its first block is damaged", |dir| {
@@ -184,21 +183,21 @@ async fn damage_is_told_and_nothing_is_changed() {
         ("raft-log-1.journal", "it is missing, while the log needs it", |dir| {
             fs::remove_file(dir.join("raft-log-1.journal")).unwrap();
         }),
-        ("raft-log-1.journal", "it is cut", |dir| {
+        ("raft-log-1.journal", "it is truncated", |dir| {
             fs::write(dir.join("raft-log-1.journal"), b"short").unwrap();
         }),
-        ("raft-log-0.journal", "it is cut to 4400 of 8192 bytes", |dir| {
-            // As in a directory of a version that wrote none.
+        ("raft-log-0.journal", "it is truncated to 4400 of 8192 bytes", |dir| {
+            // As in a directory of a build that writes no watermark.
             fs::remove_file(dir.join("raft-log.watermark")).unwrap();
             let file = fs::File::options().write(true).open(dir.join("raft-log-0.journal"));
             file.unwrap().set_len(4400).unwrap();
         }),
-        ("raft-log-0.journal", "groups 1 to 4 were synced, and are gone", |dir| {
+        ("raft-log-0.journal", "groups 1 to 4 were synced but are missing", |dir| {
             let file = fs::File::options().write(true).open(dir.join("raft-log-0.journal"));
             let file = file.unwrap();
             file.set_len(4096).and_then(|()| file.set_len(8192)).unwrap();
         }),
-        ("raft-log.redb", "it does not know the journal beside it, which is in use", |dir| {
+        ("raft-log.redb", "it has no checkpoint for the existing journal", |dir| {
             fs::remove_file(dir.join("raft-log.redb")).unwrap();
             redb::Database::create(dir.join("raft-log.redb")).unwrap();
         }),
@@ -229,8 +228,8 @@ async fn damage_is_told_and_nothing_is_changed() {
     }
 }
 
-/// Each file of a killed process is cut, zeroed from some place on, or replaced by an older copy.
-/// The log then has every entry, or is refused by the name of that file and stays repairable.
+/// Truncates each file of a crash image, zeroes its end, or replaces it with an older copy. The log
+/// must then either have every entry, or fail with that file's name and remain repairable.
 #[tokio::test]
 async fn lost_end_of_any_file_loses_no_entry_silently() {
     const ENTRIES: u64 = 40;
@@ -271,7 +270,7 @@ async fn lost_end_of_any_file_loses_no_entry_silently() {
     assert!(refusals > 30, "{refusals}");
 }
 
-/// A log of version 1 without a journal, as a released program left it.
+/// Opens a version 1 log, written by a released build without a journal.
 #[tokio::test]
 async fn directory_without_a_journal_gets_one() {
     let dir = tempfile::tempdir().unwrap();
@@ -290,15 +289,15 @@ async fn directory_without_a_journal_gets_one() {
         append(&mut log, vec![entry(next, 10)]).await;
         log.close().await.unwrap();
     }
-    // What a program without a journal reads first, and does not pass.
+    // A build without journal support must reject the raised identity version.
     let opened = files::open::<Sum>(&OsDisk, &dir.path().join(FILES[0]), SMALL).unwrap();
     let found = opened.stored.identity.unwrap().version;
     let refusal = codec::check_version(found, 1);
     assert_eq!(refusal, Err(Undecodable::Version { found: 2, known: 1 }));
 }
 
-/// Entries that memory has no room for are read from the database, alone and together with those
-/// that it has, over truncations and purges.
+/// Entries evicted from the cache are read from the database, alone and together with cached ones,
+/// across truncations and purges.
 #[tokio::test]
 async fn old_entries_are_read_from_the_disk() {
     let dir = tempfile::tempdir().unwrap();
@@ -333,7 +332,7 @@ async fn old_entries_are_read_from_the_disk() {
     assert!(log.limited_get_log_entries(first - 1, next).await.unwrap().is_empty());
     let two: Vec<Entry<Sum>> = log.try_get_log_entries(50..52).await.unwrap();
     assert_eq!(two.iter().map(RaftEntry::index).collect::<Vec<_>>(), [50, 51]);
-    // Truncated to where memory has nothing, and written anew.
+    // Truncate below the cached range, then append again.
     log.truncate_after(Some(id(40))).await.unwrap();
     let other =
         Entry::<Sum>::new(LogId::new(CommittedLeaderId::new(2), 41), openraft::EntryPayload::Blank);

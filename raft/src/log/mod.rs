@@ -1,4 +1,17 @@
-//! Log.
+//! The durable Raft log: a write-ahead journal in front of a redb database.
+//!
+//! An append goes into an in-memory cache and onto the writer's queue. The writer commits all
+//! queued changes to the journal as one group, with one write and one fsync, and then acknowledges
+//! them. The flusher copies them to the database in the background. At startup, the journal's tail
+//! is replayed into the database. Any write error is fatal.
+//!
+//! - `store/`: openraft's log storage interface and the cache
+//! - `writer.rs`: group commit
+//! - `journal/`: the journal's format and recovery
+//! - `flusher.rs`: copies journal records to the database
+//! - `rows.rs`: the database's tables
+//! - `files.rs`: opens the database and the journal together
+//! - `database.rs`: opens and verifies a redb file, also for snapshots
 
 pub(crate) mod database;
 mod files;

@@ -1,11 +1,10 @@
-//! The rows of the log's database. Must not know the journal's bytes. Next: `log_files.rs`.
+//! Reads and writes the tables of the log's database.
 //!
-//! Layout of the file: table `raft_log` maps an index (u64) to a `holdfast.raft.Entry`; table
-//! `raft_meta` maps `vote` to a `Vote`, `committed` and `purged` to a `LogId`, `identity` to an
-//! `Identity`, `stores` to a `KnownStores`, `journal` to a `JournalMark`, all of them protobuf of
-//! `proto/holdfast/raft.proto`, and `store` to the random number of the directory (8 bytes, big
-//! endian). An older program leaves rows alone that it does not know; what it must not pass over
-//! raises the version of the identity.
+//! Table `raft_log` maps an index (u64) to a `holdfast.raft.Entry`. Table `raft_meta` maps `vote`
+//! to a `Vote`, `committed` and `purged` to a `LogId`, `identity` to an `Identity`, `stores` to a
+//! `KnownStores` and `journal` to a `JournalMark`, all defined in `proto/holdfast/raft.proto`, and
+//! `store` to the directory's store id (8 bytes, big endian). Older builds ignore unknown rows, so
+//! a row that they must not ignore requires a new identity version.
 
 use std::io;
 use std::ops::Range;
@@ -36,17 +35,17 @@ pub(crate) const IDENTITY: &str = "identity";
 pub(crate) const STORE: &str = "store";
 pub(crate) const STORES: &str = "stores";
 
-/// Version of the identity row, and the highest that this program reads. 2: the log has a
-/// journal.
+/// Version of the identity row, and the highest that this build reads. Version 2 means that the log
+/// has a journal.
 pub(crate) const IDENTITY_VERSION: u32 = 2;
-/// Version of the row of known directories, and the highest that this program reads.
+/// Version of the row of known store ids, and the highest that this build reads.
 pub(crate) const STORES_VERSION: u32 = 1;
 
-/// The database of a log that is open, for its filler and its readers.
+/// The open database, shared by the flusher and the readers.
 pub(crate) struct Rows {
-    /// None once it is closed.
+    /// `None` once closed.
     database: RwLock<Option<Database>>,
-    /// The index behind the last entry that is in it.
+    /// One past the index of the last entry in the database.
     end: AtomicU64,
 }
 
@@ -55,12 +54,12 @@ impl Rows {
         Self { database: Some(database).into(), end: end.into() }
     }
 
-    /// The index behind the last entry that can be read.
+    /// Returns one past the index of the last readable entry.
     pub(crate) fn end(&self) -> u64 {
         self.end.load(Ordering::Acquire)
     }
 
-    /// See [`apply`].
+    /// Writes records like the free function `apply`, and updates `end`.
     pub(crate) fn apply(
         &self,
         records: &[Record],
@@ -81,7 +80,7 @@ impl Rows {
         Ok(())
     }
 
-    /// The entries of a range, until they take more than `bytes`, and at least one.
+    /// Reads entries from a range up to a total of `bytes`, but at least one.
     pub(crate) fn entries<M: Machine>(
         &self,
         range: Range<u64>,
@@ -109,7 +108,7 @@ impl Rows {
         }
     }
 
-    /// Lets go of the file where nothing more can be written to it.
+    /// Drops the database without a clean close, for use after a write error.
     pub(crate) fn abandon(&self) {
         drop(self.database.write().take());
     }
@@ -119,7 +118,7 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the log is closed")
 }
 
-/// Brings records into the database, in their order, and says so in the same transaction.
+/// Writes records in order, and the checkpoint in the same transaction.
 pub(crate) fn apply(
     database: &Database,
     records: &[Record],
@@ -159,16 +158,16 @@ pub(crate) fn apply(
     transaction.commit().map_err(io_error)
 }
 
-/// What the log holds.
+/// The contents of the log's database.
 pub(crate) struct Stored<M: Machine> {
     pub(crate) entries: Vec<Entry<M>>,
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
     pub(crate) purged: Option<LogId>,
     pub(crate) identity: Option<wire::Identity>,
-    /// The random number of the directory, if it has one.
+    /// The directory's store id, if it has one.
     pub(crate) store: Option<u64>,
-    /// Directories of the members.
+    /// The members' store ids.
     pub(crate) stores: Stores,
 }
 
@@ -186,12 +185,12 @@ impl<M: Machine> Default for Stored<M> {
     }
 }
 
-/// Reads the whole file.
+/// Reads the whole database.
 pub(crate) fn read<M: Machine>(database: &Database, path: &Path) -> Result<Stored<M>, StartError> {
     read_tables(database).map_err(|error| error.at(path))
 }
 
-/// How far the database has followed its journal, if it has one.
+/// Reads the journal checkpoint, or `None` if the database has no journal.
 pub(crate) fn mark(database: &Database, path: &Path) -> Result<Option<Mark>, StartError> {
     let read = || -> Result<Option<Mark>, ReadError> {
         let transaction = database.begin_read().map_err(io_error)?;
@@ -237,7 +236,7 @@ fn read_tables<M: Machine>(database: &Database) -> Result<Stored<M>, ReadError> 
     let transaction = database.begin_read().map_err(io_error)?;
     let meta = match transaction.open_table(META) {
         Ok(meta) => meta,
-        // A new file: nothing was ever written.
+        // A new file has no tables yet.
         Err(TableError::TableDoesNotExist(_)) => return Ok(stored),
         Err(error) => return Err(io_error(error).into()),
     };

@@ -1,4 +1,5 @@
-//! The consensus library's own suite for stores, run on ours, and what it does not ask.
+//! Runs openraft's storage test suite on our log and state machine, plus cases that it does not
+//! cover.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use crate::log::store::LogStore;
 use crate::machine::{Batch, Chunk, CorruptSnapshot, Machine};
 use crate::snapshot::store::{Coverage, SnapshotStore};
 
-/// Adds up numbers.
+/// A machine that sums numbers.
 #[derive(Default)]
 pub(crate) struct Sum(u64);
 
@@ -120,7 +121,7 @@ async fn everything_survives_a_reopen() {
     assert_eq!(entries.iter().map(RaftEntry::index).collect::<Vec<_>>(), [3, 4, 5, 6, 7, 8]);
 }
 
-/// A leadership waits for the next commit; it neither gets lost nor replaces a later vote.
+/// A committed vote is written with the next group. It must not be lost or overwrite a later vote.
 #[tokio::test]
 async fn leadership_rides_with_the_next_commit() {
     let dir = tempfile::tempdir().unwrap();
@@ -143,7 +144,7 @@ async fn leadership_rides_with_the_next_commit() {
     let mut log = reopened(log).await;
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(5, 3)));
 
-    // Nobody voted for this one here: it must be durable on return.
+    // This node never voted for this leader, so the vote must be durable on return.
     log.save_vote(&Vote::new_committed(6, 1)).await.unwrap();
     let mut log = reopened(log).await;
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new_committed(6, 1)));
@@ -167,7 +168,7 @@ async fn messages_are_bounded_by_bytes_but_never_empty() {
     assert_eq!((behind(Some(1)) > 2000, behind(Some(3)), behind(Some(9))), (true, 0, 0));
 }
 
-/// What is left after a purge must not look like what was asked for.
+/// A read that starts at a purged entry returns nothing, rather than the remaining entries.
 #[tokio::test]
 async fn purged_entries_leave_no_hole() {
     let dir = tempfile::tempdir().unwrap();
@@ -181,7 +182,7 @@ async fn purged_entries_leave_no_hole() {
     assert_eq!(log.limited_get_log_entries(5, 10).await.unwrap().len(), 5);
 }
 
-/// Entries that do not follow each other are no message of ours.
+/// An append request with non-consecutive indexes is rejected.
 #[test]
 fn gaps_between_entries_are_refused() {
     let message = |previous: u64, entries: &[u64]| {
@@ -204,7 +205,7 @@ fn gaps_between_entries_are_refused() {
     assert_eq!(message(3, &[4, 6]), gap(5, 6));
 }
 
-/// More than the queue holds: the appends wait for the writer, and all of them get through.
+/// Appends beyond the queue's budget wait for the writer, and all complete.
 #[tokio::test]
 async fn full_queue_suspends_and_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
@@ -223,7 +224,7 @@ async fn full_queue_suspends_and_loses_nothing() {
     assert!(log.commit_p99().is_some());
 }
 
-/// The snapshot file checks what it gives out, and knows when another snapshot took its place.
+/// The snapshot store verifies chunks and rejects reads of a replaced snapshot.
 #[tokio::test]
 async fn chunks_belong_to_their_head() {
     let dir = tempfile::tempdir().unwrap();
@@ -244,7 +245,7 @@ async fn chunks_belong_to_their_head() {
     assert_eq!(open_snapshots(&dir).head(), Some(second));
 }
 
-/// Bytes that a released version wrote must decode for ever.
+/// Bytes written by a released version must always decode.
 #[test]
 fn golden_bytes_of_an_entry() {
     let batch =

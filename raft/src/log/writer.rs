@@ -1,6 +1,5 @@
-//! The one writer of the log: takes everything that is queued, writes it to the journal as one
-//! group, syncs once, and only then acknowledges. Must not know what the entries mean.
-//! Next: `snapshot.rs`.
+//! The log's only writer. It takes all queued changes, writes them to the journal as one group,
+//! syncs once, and only then acknowledges them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,48 +19,49 @@ use crate::log::flusher::{Order, Then};
 use crate::log::journal::{Journal, Record};
 use crate::machine::Machine;
 
-/// Records that wait here until the database gets them, so that it is not woken for each group.
+/// Bytes of records to collect before waking the flusher, so that it is not woken for each group.
 const BEHIND_BYTES: usize = 256 << 10;
 
-/// One change of the log.
+/// A change to the log.
 pub(crate) enum Change<M: Machine> {
     Append {
         entries: Vec<Record>,
         flushed: IOFlushed<Types<M>>,
     },
     Vote(Bytes),
-    /// A vote that became a leadership. Rides with the next group.
+    /// A durable vote that has become committed. Written with the next group.
     Elected(Bytes),
-    /// Is in the database, too, before it is acknowledged: readers of old entries look there.
+    /// Also reaches the database before it is acknowledged, because old entries are read from
+    /// there.
     Truncate {
         first: u64,
     },
-    /// Rides with the next group.
+    /// Written with the next group.
     Purge {
         last: u64,
         id: Bytes,
     },
-    /// A row beside the log. Is in the database, too, before it is acknowledged: whoever looks
-    /// there alone must find out that it must not.
+    /// A metadata row. Also reaches the database before it is acknowledged, so that a build that
+    /// reads only the database sees the identity's version.
     Meta(&'static str, Bytes),
     Close,
 }
 
-/// A change on its way, with the queue space that it takes.
+/// A queued change and its share of the queue budget.
 pub(crate) struct Request<M: Machine> {
     pub(crate) change: Change<M>,
     pub(crate) done: Option<oneshot::Sender<io::Result<()>>>,
     pub(crate) permit: OwnedSemaphorePermit,
 }
 
-/// Somebody who waits for a change, and the queue space that it took.
+/// The callbacks of a change in the current group, and its share of the queue budget.
 struct Waiting<M: Machine> {
     flushed: Option<IOFlushed<Types<M>>>,
     done: Option<oneshot::Sender<io::Result<()>>>,
     _permit: OwnedSemaphorePermit,
 }
 
-/// Where a group must be before its changes are acknowledged.
+/// The durability that a group needs before its changes are acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Due {
     Nowhere,
@@ -72,31 +72,31 @@ enum Due {
 pub(crate) struct Writer<M: Machine> {
     pub(crate) journal: Journal,
     pub(crate) requests: mpsc::UnboundedReceiver<Request<M>>,
-    /// The newest committed position, for the next group to take along. It comes beside the
-    /// queue, because it is not worth waking anybody for.
+    /// The newest commit index, to include in the next group. It bypasses the queue because it is
+    /// not worth waking the writer.
     pub(crate) committed: Arc<Mutex<Option<Bytes>>>,
     pub(crate) commit_bytes: usize,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) fatal: Arc<dyn FatalHook>,
     pub(crate) times: Arc<Mutex<CommitTimes>>,
     pub(crate) filler: mpsc::UnboundedSender<Order>,
-    /// Generations of the segments that are free.
+    /// Receives the new generation of each segment that is free for reuse.
     pub(crate) renewed: mpsc::UnboundedReceiver<u64>,
     pub(crate) next: Next,
     pub(crate) behind: Behind,
 }
 
-/// What no group has carried yet.
+/// Changes that are not in any group yet.
 #[derive(Default)]
 pub(crate) struct Next {
-    /// In the order in which they came.
+    /// In arrival order.
     records: Vec<Record>,
-    /// The newest committed position whose entry came before them.
+    /// The newest commit index whose entry was already dequeued.
     committed: Option<Bytes>,
     elected: Option<Bytes>,
 }
 
-/// What the journal holds and the database was not given yet.
+/// Records that are in the journal but not yet sent to the flusher.
 #[derive(Default)]
 pub(crate) struct Behind {
     records: Vec<Record>,
@@ -104,8 +104,8 @@ pub(crate) struct Behind {
 }
 
 impl<M: Machine> Writer<M> {
-    /// Runs until it is told to close, nobody can write any more, or a write fails. After a
-    /// failed write nothing is written again: what the disk holds is not known.
+    /// Runs until it is asked to close, all senders are gone, or a write fails. It never writes
+    /// again after a failure, because the disk's contents are then unknown.
     pub(crate) async fn run(mut self) {
         while let Some(first) = self.requests.recv().await {
             let mut requests = self.drain(first);
@@ -128,10 +128,10 @@ impl<M: Machine> Writer<M> {
         }
     }
 
-    /// Everything that queued up while the last group was written, so that one sync serves it all.
+    /// Dequeues the changes that arrived during the last write, so that one fsync covers them all.
     fn drain(&mut self, first: Request<M>) -> Vec<Request<M>> {
-        // What is committed was queued before. It is told once all that was queued is taken, so
-        // that no restart finds a position beyond the log.
+        // A committed entry was queued before its commit index was set. Write the index only once
+        // the queue is empty, so that a restart never finds it beyond the end of the log.
         let committed = self.committed.lock().clone();
         let mut bytes = first.change.bytes();
         let mut requests = vec![first];
@@ -167,7 +167,7 @@ impl<M: Machine> Writer<M> {
         let result = self.write(due).await;
         self.times.lock().wrote(started.elapsed());
         if let Err(error) = &result {
-            // First of all: the real hook ends the process before anybody hears of it.
+            // Report first: the production hook exits before any caller sees the error.
             self.fatal.fatal(&FatalError::Log(copy(error)));
         }
         for waiting in waiting {
@@ -194,7 +194,7 @@ impl<M: Machine> Writer<M> {
         Ok(())
     }
 
-    /// Goes on in the other segment as soon as everything that it held is in the database.
+    /// Switches to the other segment, once its previous contents are durable in the database.
     async fn turn(&mut self) -> io::Result<()> {
         self.order(Then::Renew { slot: self.journal.slot() })?;
         let generation = self.renewed.recv().await.ok_or_else(stopped)?;
@@ -202,7 +202,7 @@ impl<M: Machine> Writer<M> {
         Ok(())
     }
 
-    /// Uses the time before the next group.
+    /// Seals the journal if no further change is waiting.
     fn rest(&mut self) -> io::Result<()> {
         if !self.requests.is_empty() {
             return Ok(());
@@ -214,7 +214,7 @@ impl<M: Machine> Writer<M> {
         sealed
     }
 
-    /// Gives the database what it lacks.
+    /// Sends the unflushed records to the flusher.
     fn order(&mut self, then: Then) -> io::Result<()> {
         let Behind { records, .. } = std::mem::take(&mut self.behind);
         let order = Order { records, upto: self.journal.sequence(), then };
@@ -231,7 +231,8 @@ impl<M: Machine> Writer<M> {
 }
 
 impl Next {
-    /// What a restart can do without is not worth a sync of its own.
+    /// Adds a change and returns how durable it must be. A change that a restart can do without
+    /// gets no fsync of its own.
     fn take_in<M: Machine>(&mut self, change: Change<M>) -> (Due, Option<IOFlushed<Types<M>>>) {
         let mut flushed_later = None;
         let due = match change {
@@ -269,7 +270,7 @@ impl Next {
     fn take(&mut self) -> Vec<Record> {
         let mut records = std::mem::take(&mut self.records);
         records.extend(self.committed.take().map(Record::Committed));
-        // After the votes of the changes: those that came after it have replaced it.
+        // Goes last. A vote that arrived after it has already cleared it.
         records.extend(self.elected.take().map(Record::Vote));
         records
     }
@@ -304,7 +305,7 @@ impl<M: Machine> Waiting<M> {
     fn answer(self, result: io::Result<()>) {
         match (self.flushed, self.done) {
             (Some(flushed), _) => flushed.io_completed(result),
-            // Nobody waits any more when the receiver is gone.
+            // The caller may have dropped the receiver.
             (None, Some(done)) => drop(done.send(result)),
             (None, None) => {}
         }
@@ -312,18 +313,18 @@ impl<M: Machine> Waiting<M> {
 }
 
 fn stopped() -> io::Error {
-    io::Error::new(io::ErrorKind::BrokenPipe, "the log's database is no longer written")
+    io::Error::new(io::ErrorKind::BrokenPipe, "the log's flusher has stopped")
 }
 
 fn copy(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }
 
-/// How long the recent groups took.
+/// Durations of the recent group commits.
 #[derive(Debug, Default)]
 pub(crate) struct CommitTimes {
     recent: VecDeque<Duration>,
-    /// When the group began that is not written yet.
+    /// Start of the write in progress, if any.
     pub(crate) writing_since: Option<Instant>,
 }
 

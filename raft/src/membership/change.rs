@@ -1,5 +1,4 @@
-//! A change of the members as a value, to be carried out or only judged. Must not know how a step
-//! is proposed. Next: `picture.rs`.
+//! Executes a `MemberChange`, or validates it as a dry run.
 
 use super::{MemberChange, MembershipError, Picture, Role};
 use crate::error::ProposeError;
@@ -7,10 +6,10 @@ use crate::machine::Machine;
 use crate::node::Node;
 
 impl<M: Machine> Node<M> {
-    /// Carries a change out and returns when it is complete. Repeating one does no harm.
+    /// Executes a change and waits for it to complete. Repeating a change is harmless.
     ///
     /// # Errors
-    /// [`MembershipError`]: what stands in the way, with numbers.
+    /// A [`MembershipError`] that describes what prevents the change.
     pub async fn change_members(&self, change: &MemberChange) -> Result<(), MembershipError> {
         match change {
             MemberChange::Add { id, peer } => self.add_learner(*id, peer).await.map(drop),
@@ -35,11 +34,11 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// Judges a change as [`Node::change_members`] would, and changes nothing. A replacement that
-    /// answers is trusted to catch up.
+    /// Validates a change as [`Node::change_members`] would, without executing it. A replacement
+    /// that responds is assumed to catch up.
     ///
     /// # Errors
-    /// What the change itself would meet.
+    /// The error that the change would return.
     pub async fn try_members(&self, change: &MemberChange) -> Result<(), MembershipError> {
         let picture = self.leading()?;
         match change {
@@ -54,7 +53,7 @@ impl<M: Machine> Node<M> {
             },
             MemberChange::Replace { old, new, peer } if old == new => {
                 if picture.expect_member(*old)?.addr == *peer {
-                    // Nothing moves: that is no success where it stays away.
+                    // The address is unchanged, so succeed only if the member responds there.
                     let check = |picture: &Picture| picture.expect_answering(*old);
                     return self
                         .judged(self.inner.config.election_timeout_max(), check)

@@ -1,5 +1,5 @@
-//! Finishes what a caller or a former leader left in the middle. Between two sets of voters a
-//! cluster needs a quorum of both, so a change that nobody finishes is a danger of its own.
+//! Completes a membership change that a caller or a former leader abandoned. A joint configuration
+//! needs a quorum of both voter sets, so staying in one reduces availability.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use crate::machine::Machine;
 
 pub(crate) struct Finisher<M: Machine> {
     pub(crate) raft: Raft<M>,
-    /// Held by whoever changes the members.
+    /// Serializes membership changes.
     pub(crate) changing: Arc<Mutex<()>>,
 }
 
 impl<M: Machine> Finisher<M> {
-    /// Runs while the consensus core lives.
+    /// Watches for a joint configuration while this node leads. Never returns.
     pub(crate) async fn run(self) {
         let mut metrics = self.raft.server_metrics();
         loop {
@@ -37,7 +37,8 @@ impl<M: Machine> Finisher<M> {
         std::future::pending().await
     }
 
-    /// Waits for a change that is still under way; then goes on to the newer set of voters.
+    /// Waits for any running change, then moves to the new voter set if the configuration is still
+    /// joint.
     async fn finish(&self) {
         let _changing = self.changing.lock().await;
         let sets = {
@@ -48,11 +49,12 @@ impl<M: Machine> Finisher<M> {
         if sets < 2 {
             return;
         }
-        tracing::info!("finishing a change of the members that was left in the middle");
+        tracing::info!("finishing an interrupted membership change");
         let nothing_more = ChangeMembers::AddVoterIds(BTreeSet::new());
         if let Err(error) = self.raft.change_membership(nothing_more, false).await {
-            // Not committed yet, or no leader any more: the next news of it decides.
-            tracing::debug!(%error, "the change was not finished");
+            // The joint entry is uncommitted or leadership was lost. The next metrics change
+            // retries.
+            tracing::debug!(%error, "cannot finish the membership change yet");
         }
     }
 }

@@ -1,18 +1,18 @@
-//! The first promise of a node without a history. Its directory is empty because the cluster is
-//! new, or because its disk was wiped; in the second case it has forgotten votes and entries on
-//! which others count, and whatever it promised now could lose acknowledged entries. So it asks
-//! first.
+//! Decides whether a node with an empty directory may vote and acknowledge entries. The directory
+//! is empty either because the cluster is new or because the disk was wiped. A wiped node has lost
+//! votes and entries that others rely on, and its participation could lose acknowledged entries. So
+//! it first compares store ids, the random ids of data directories, with its peers.
 //!
-//! - The initial members form a cluster when each of them has met *all* others, twice, with the
-//!   same directories, and none of them had a history. From then on each knows the directories
-//!   of all, durably, so any single one can tell later that another one was wiped.
-//! - Whoever finds a member with a history believes it: it is known there with this directory,
-//!   and may promise; or it is not, and its own directory is not the one that was promised from.
-//! - A node that was started without initial members waits until a leader calls that knows its
-//!   directory (see `server.rs`), because it was added with it.
+//! - The initial members form a cluster when each has reached *all* others twice, with the same
+//!   store ids, and none has any history. Each then persists all store ids, so any one of them can
+//!   later detect that another was wiped.
+//! - If some member has history, its record decides: this node may participate only if that member
+//!   has its current store id.
+//! - A node started without initial members waits for a call from a leader that knows its store id
+//!   (see `network/server.rs`).
 //!
-//! The second round closes the gap in the first, whose answers are not of one moment: a member
-//! that was wiped while the round ran would appear with two directories.
+//! The second round is needed because the responses of one round are not simultaneous. A member
+//! that is wiped in between shows two different store ids.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,13 +33,13 @@ use crate::machine::Machine;
 use crate::membership::peers::{Members, Stores};
 use crate::network::{self, Handshake, Unmet};
 
-/// Pause after the first round; it grows with the rounds.
+/// Delay after the first round. It grows linearly, up to `BACKOFF_STEPS_MAX` times this.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSES_MAX: u32 = 10;
-/// After this time the absence of initial members is worth a warning.
+/// Time after which missing initial members are logged as a warning.
 const WORTH_A_WARNING: Duration = Duration::from_secs(10);
 
-/// Asks until this node may make promises, or must not.
+/// Polls the initial members until this node is admitted or found to be wiped.
 pub(crate) struct Formation<M: Machine> {
     pub(crate) identity: wire::Identity,
     pub(crate) raft: Raft<M>,
@@ -50,21 +50,21 @@ pub(crate) struct Formation<M: Machine> {
     pub(crate) fatal: Arc<dyn FatalHook>,
 }
 
-/// What one round of questions found.
+/// The result of one round of polling.
 #[derive(Debug, PartialEq, Eq)]
 enum Found {
-    /// A member with a history knows this directory; these are all that it knows.
+    /// A member with history has this node's store id. Holds all store ids that it knows.
     Known(Stores),
-    /// A member with a history knows another directory, or none.
+    /// A member with history has another store id for this node, or none.
     Unknown { by: u64 },
-    /// Nobody has a history; these are the directories of all.
+    /// No member has history. Holds the store ids of all.
     Nothing(Stores),
-    /// Some did not answer, and the others have no history.
+    /// These members did not respond, and the others have no history.
     Absent(Vec<u64>),
 }
 
 impl<M: Machine> Formation<M> {
-    /// One look at the others. `Ok(true)` when this node may make promises.
+    /// Makes one attempt. Returns `Ok(true)` if this node may participate.
     pub(crate) async fn step(&self) -> Result<bool, StartError> {
         if self.members.may_promise() {
             return Ok(true);
@@ -87,7 +87,7 @@ impl<M: Machine> Formation<M> {
         }
     }
 
-    /// Goes on until the question is decided. Never returns.
+    /// Retries until formation succeeds or fails fatally. Never returns.
     pub(crate) async fn run(self) {
         let decided = self.decide().await;
         if let Err(refusal) = decided {
@@ -115,7 +115,7 @@ impl<M: Machine> Formation<M> {
                 warn_at = None;
                 tracing::warn!("{}", self.waiting());
             }
-            // A caller says who it thinks this is, which may be the first that is heard of it.
+            // An incoming call can also reveal the mismatch, possibly before any poll does.
             let told = disowned.wait_for(Option::is_some);
             match tokio::time::timeout(PAUSE * PAUSES_MAX.min(round), told).await {
                 Ok(Ok(by)) => return Err(StartError::Wiped(self.wiped(by.unwrap_or_default()))),
@@ -143,7 +143,7 @@ impl<M: Machine> Formation<M> {
         Wiped { id: MasterId(self.identity.node), by: MasterId(by) }
     }
 
-    /// Asks all others at once.
+    /// Polls all other initial members concurrently.
     async fn round(&self) -> Found {
         let meetings = self.others().into_iter().map(|peer| async {
             let (network, handshake) = (self.network.as_ref(), &*self.handshake);
@@ -153,14 +153,14 @@ impl<M: Machine> Formation<M> {
             join_all(meetings).await.into_iter().collect();
         for (peer, answer) in &answers {
             if let Err(error) = answer {
-                tracing::debug!(peer, %error, "an initial member was not met");
+                tracing::debug!(peer, %error, "cannot reach an initial member");
             }
         }
         let answers = answers.into_iter().map(|(peer, answer)| (peer, answer.ok())).collect();
         judge(self.identity.node, self.members.own(), &answers)
     }
 
-    /// Remembers the directories of all, durably, and only then lets this node promise anything.
+    /// Persists all store ids, and only then lets this node participate.
     async fn begin(&self, stores: Stores) -> Result<(), StartError> {
         self.members.adopt(&stores);
         let written = self.log.set_stores(&self.members.stores()).await;
@@ -170,7 +170,7 @@ impl<M: Machine> Formation<M> {
     }
 }
 
-/// What the answers of all others mean for the directory `own` of node `me`.
+/// Evaluates the peers' responses for node `me` with store id `own`.
 fn judge(me: u64, own: u64, answers: &BTreeMap<u64, Option<wire::Hello>>) -> Found {
     let known = |hello: &wire::Hello| -> Stores {
         hello.stores.iter().map(|known| (known.node, known.store)).collect()
@@ -188,7 +188,7 @@ fn judge(me: u64, own: u64, answers: &BTreeMap<u64, Option<wire::Hello>>) -> Fou
             wire::Stake::Fresh => {
                 fresh.insert(*peer, answer.as_ref().map_or(0, |hello| hello.store));
             }
-            // An older program cannot say whether it has a history.
+            // An older build does not report whether it has history.
             wire::Stake::Unknown => absent.push(*peer),
         }
     }
@@ -209,7 +209,7 @@ mod tests {
         Some(wire::Hello { store, stake: stake.into(), stores, ..wire::Hello::default() })
     }
 
-    /// What node 1 with directory 10 finds.
+    /// Evaluates two responses for node 1 with store id 10.
     fn found(two: Option<wire::Hello>, three: Option<wire::Hello>) -> Found {
         judge(1, 10, &BTreeMap::from([(2, two), (3, three)]))
     }

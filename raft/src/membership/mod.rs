@@ -1,9 +1,17 @@
-//! Who takes part: members are added as learners, promoted when they have caught up, removed and
-//! replaced. Every step is judged here by the leader with numbers before it is proposed: it must
-//! leave a quorum of voters that answer. Must not know what is replicated. Next: `config.rs`.
+//! Cluster membership. Members are added as learners, promoted once they have caught up, removed
+//! and replaced.
 //!
-//! One change at a time. A change that its caller gave up, or whose leader died, is finished by
-//! `finish.rs`, so a cluster never stays between two sets of voters.
+//! The leader validates each step before proposing it: a quorum of the resulting voters must be
+//! responding. Only one change runs at a time, and voters change by joint consensus.
+//!
+//! - `mod.rs`: the individual operations
+//! - `change.rs`: executes or dry-runs a `MemberChange`
+//! - `view.rs`: a point-in-time view of the members, with the checks
+//! - `finish.rs`: completes an abandoned joint configuration
+//! - `formation.rs`: forms a new cluster and detects wiped disks
+//! - `peers.rs`: the members' addresses and store ids
+//! - `registry.rs`: keeps that table current and durable
+//! - `removal.rs`: stops a node that was removed
 
 mod change;
 mod finish;
@@ -37,19 +45,19 @@ use crate::node::Node;
 pub(crate) use finish::Finisher;
 use view::Picture;
 
-/// Longest time until a proposed change is committed, and until a replacement has caught up.
+/// Timeout for committing a change, and for a replacement to catch up.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Longest wait for another change that is about to end.
+/// Timeout for waiting for another change to finish.
 const BUSY: Duration = Duration::from_millis(500);
-/// Entries that a learner may lack when it is promoted: the batches that are on their way.
+/// Maximum lag, in entries, of a learner that is promoted. Allows for batches in flight.
 const LAG_MAX: u64 = 100;
 
-/// What a member does.
+/// A member's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It elects and is counted for commitment.
+    /// Votes and counts towards the quorum.
     Voter,
-    /// It only follows.
+    /// Only replicates the log.
     Learner,
 }
 
@@ -62,31 +70,31 @@ impl fmt::Display for Role {
     }
 }
 
-/// A member of the cluster, by the membership that this node knows.
+/// A cluster member, according to this node's membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// The member.
+    /// The member's id.
     pub id: MasterId,
-    /// What it does. While voters change, those of either set count as voters.
+    /// Its role. In a joint configuration, members of either set are voters.
     pub role: Role,
-    /// Where its peers reach it.
+    /// Its peer address.
     pub address: String,
-    /// Public address that it announced, once it was met.
+    /// The public address that it announced, if it has been in contact.
     pub advertise: Option<String>,
-    /// Whether it answered within the longest election timeout; only the leader can tell.
+    /// Whether it responded within the longest election timeout. Only the leader knows this.
     pub is_answering: Option<bool>,
-    /// Last entry that is known to be on its disk; only the leader can tell.
+    /// Last entry known to be on its disk. Only the leader knows this.
     pub matched: Option<LogIndex>,
-    /// Entries of the leader's log that are not known to be on its disk; only the leader can tell.
+    /// Number of the leader's entries not known to be on its disk. Only the leader knows this.
     pub lag: Option<u64>,
-    /// Median of the recent round trips to it: of heartbeats, or of pre-votes while nobody leads.
+    /// Median round-trip time of recent heartbeats, or of pre-votes while there is no leader.
     pub round_trip: Option<Duration>,
 }
 
 type Change = ChangeMembers<u64, Peer>;
 
 impl<M: Machine> Node<M> {
-    /// All members, this node included, in the order of their ids.
+    /// Returns all members, including this node, ordered by id.
     #[must_use]
     pub fn membership(&self) -> Vec<Member> {
         let picture = Picture::of(self);
@@ -108,17 +116,17 @@ impl<M: Machine> Node<M> {
         members.collect()
     }
 
-    /// Lets masters at these addresses (`host:port`) call this node, where their certificates are
-    /// checked. For a node that waits to be added, and knows no member yet.
+    /// Allows calls from masters at these addresses (`host:port`) when certificates are checked. A
+    /// joining node needs this because it knows no members yet.
     pub fn expect_calls_from(&self, addresses: impl IntoIterator<Item = String>) {
         self.inner.members.see_at(addresses.into_iter().map(|address| (0, address)));
     }
 
-    /// Adds a node as a learner. It must run (see [`Node::join`]) and answer at `address`; its
-    /// data directory is remembered as this member's for ever. Again for a member: no change.
+    /// Adds a node as a learner. It must be running (see [`Node::join`]) and respond at `address`.
+    /// Its store id is permanently bound to its member id. Idempotent.
     ///
     /// # Errors
-    /// [`MembershipError`].
+    /// See [`MembershipError`].
     pub async fn add_learner(
         &self,
         id: MasterId,
@@ -128,10 +136,10 @@ impl<M: Machine> Node<M> {
         self.add(id, address).await
     }
 
-    /// Makes a learner that has caught up a voter. Again for a voter: no change.
+    /// Promotes a learner that has caught up to a voter. Idempotent.
     ///
     /// # Errors
-    /// [`MembershipError`].
+    /// See [`MembershipError`].
     pub async fn promote(&self, id: MasterId) -> Result<LogIndex, MembershipError> {
         let _changing = self.changing().await?;
         let picture = self.leading()?;
@@ -142,11 +150,11 @@ impl<M: Machine> Node<M> {
         self.commit(&picture, ChangeMembers::AddVoterIds(BTreeSet::from([id.0]))).await
     }
 
-    /// Removes a member. If it is this node, leadership is handed over first, and the refusal
-    /// names the new leader, who has to be asked.
+    /// Removes a member. To remove itself, the leader transfers leadership and returns `NotLeader`
+    /// with the new leader, to which the caller must repeat the request.
     ///
     /// # Errors
-    /// [`MembershipError`].
+    /// See [`MembershipError`].
     pub async fn remove(&self, id: MasterId) -> Result<LogIndex, MembershipError> {
         let _changing = self.changing().await?;
         let picture = self.leading()?;
@@ -159,14 +167,13 @@ impl<M: Machine> Node<M> {
         self.commit(&picture, ChangeMembers::RemoveVoters(ids)).await
     }
 
-    /// Puts `new` at `address` in the place of `old` in one step: adds it if it is not a member,
-    /// waits a while until it has caught up, then changes the voters. When it has not caught up
-    /// in time it stays a learner, and the same call goes on. With `new` equal to `old` only the
-    /// address changes. If `old` is this node, leadership is handed over first, as in
-    /// [`Node::remove`].
+    /// Replaces `old` with `new` at `address`: adds `new` if needed, waits for it to catch up, then
+    /// swaps the voters in one change. If it does not catch up in time, it stays a learner and the
+    /// call can be repeated. If `new` equals `old`, only the address changes. If `old` is this
+    /// node, leadership is transferred first, as in [`Node::remove`].
     ///
     /// # Errors
-    /// [`MembershipError`].
+    /// See [`MembershipError`].
     pub async fn replace(
         &self,
         old: MasterId,
@@ -198,11 +205,11 @@ impl<M: Machine> Node<M> {
         self.commit(&picture, change).await
     }
 
-    /// Gives a member another peer address. It must answer there, with the data directory that
-    /// is known. If it is this node, leadership is handed over first, as in [`Node::remove`].
+    /// Changes a member's peer address. It must respond there with its known store id. If it is
+    /// this node, leadership is transferred first, as in [`Node::remove`].
     ///
     /// # Errors
-    /// [`MembershipError`].
+    /// See [`MembershipError`].
     pub async fn set_address(
         &self,
         id: MasterId,
@@ -221,13 +228,14 @@ impl<M: Machine> Node<M> {
         self.commit(&picture, ChangeMembers::SetNodes(BTreeMap::from([(id.0, peer)]))).await
     }
 
-    /// Waits a moment, because the finisher looks at every change when it is over.
+    /// Takes the membership lock. Waits briefly, because `JointConfigFinisher` takes it after every
+    /// change.
     async fn changing(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, MembershipError> {
         let waiting = tokio::time::timeout(BUSY, self.inner.changing.lock());
         waiting.await.map_err(|_| MembershipError::InProgress)
     }
 
-    /// The members as this leader sees them.
+    /// Returns the current view of the members, or an error if this node does not lead.
     fn leading(&self) -> Result<Picture, MembershipError> {
         if self.inner.closing.is_cancelled() {
             return Err(MembershipError::Stopped);
@@ -247,13 +255,15 @@ impl<M: Machine> Node<M> {
         let Some(hello) = self.newcomer(&picture, id, address).await? else {
             return Ok(picture.index());
         };
-        // Before the first entry goes there: by this the new member sees that it is meant.
+        // Record the store id before replication starts. The new member accepts entries only from a
+        // leader that sends its store id back.
         self.inner.members.adopt(&Stores::from([(id.0, hello.store)]));
         let peer = Peer { addr: address.to_owned(), store: hello.store };
         self.commit(&picture, ChangeMembers::AddNodes(BTreeMap::from([(id.0, peer)]))).await
     }
 
-    /// Who would be added; none when it is a member at this address already.
+    /// Validates a node to add and returns its hello, or `None` if it is already a member at this
+    /// address.
     async fn newcomer(
         &self,
         picture: &Picture,
@@ -270,7 +280,7 @@ impl<M: Machine> Node<M> {
         }
         let known = self.inner.members.store_of(id.0);
         let hello = self.met(id, address).await?;
-        // An earlier leader may have begun to add it, with an entry that was overruled since.
+        // An earlier leader may have started to add it, with an entry that was later overwritten.
         let is_begun = known == 0 && self.cluster_id().is_some_and(|own| own == hello.cluster_id);
         if hello.stake() == wire::Stake::Formed && known != hello.store && !is_begun {
             let reason = "its directory belongs to a cluster already".to_owned();
@@ -292,7 +302,7 @@ impl<M: Machine> Node<M> {
         self.judged(self.inner.config.election_timeout_max(), check).await
     }
 
-    /// Whoever answers at `address`, if it is `id` and has a directory that is its own.
+    /// Contacts `address` and checks that the node there is `id` and has a store id.
     async fn met(&self, id: MasterId, address: &str) -> Result<wire::Hello, MembershipError> {
         let inner = &self.inner;
         let refused =
@@ -308,12 +318,12 @@ impl<M: Machine> Node<M> {
             return Err(refused(format!("it is master {}", hello.node)));
         }
         if hello.store == 0 {
-            return Err(refused("its program is too old".to_owned()));
+            return Err(refused("its version is too old".to_owned()));
         }
         Ok(hello)
     }
 
-    /// A leader does not remove or move itself: it would lead a cluster that it is no member of.
+    /// Transfers leadership if `id` is this node, so that a leader never removes or moves itself.
     async fn step_aside_for(&self, id: MasterId) -> Result<(), MembershipError> {
         if id != self.inner.config.id {
             return Ok(());
@@ -330,8 +340,8 @@ impl<M: Machine> Node<M> {
         Err(MembershipError::NotLeader { leader })
     }
 
-    /// The members as soon as they pass a check; after `patience` why they do not. Whoever counts
-    /// has answered since the call began.
+    /// Waits until the view passes `check`, or returns the last error after `timeout`. Only members
+    /// that have responded since this call began count as responding.
     async fn judged(
         &self,
         patience: Duration,
@@ -353,7 +363,8 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// Proposes a change of the membership that was judged, and waits until it is complete.
+    /// Proposes a change on condition that the membership is still the validated one, and waits for
+    /// it to complete.
     async fn commit(&self, judged: &Picture, change: Change) -> Result<LogIndex, MembershipError> {
         let last_membership_log_id: Option<LogId> = *judged.membership.log_id();
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id };

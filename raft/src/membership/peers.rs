@@ -1,7 +1,6 @@
-//! What this node knows about the members: where each one listens, and which data directory is
-//! its own. A disk that was wiped or exchanged is known by that: the votes and entries that the
-//! member promised to keep are gone, so nobody may count on it under its old id. Must not know
-//! what is replicated. Next: `formation.rs`.
+//! This node's table of the members' addresses and store ids. A store id is the random id of a data
+//! directory. A changed one reveals a wiped or replaced disk: the member has lost its votes and
+//! entries and must not count under its old id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,20 +12,20 @@ use tokio::sync::Notify;
 use crate::adapter::types::{Membership, StoredMembership};
 use crate::network::{Acknowledged, Confirmations, RoundTrips};
 
-/// Nodes and the random numbers of their data directories.
+/// Store ids by node id.
 pub(crate) type Stores = BTreeMap<u64, u64>;
 
-/// The members, as far as this node knows them.
+/// The members known to this node.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     own: u64,
-    /// Whether the own directory holds a promise; set by the log.
+    /// Whether the local directory has stored a vote or an entry. Set by the log.
     stake: Arc<AtomicBool>,
-    /// Whether the cluster was found to have no other directory of this id.
+    /// Whether formation found that the cluster has no other directory for this node id.
     admitted: AtomicBool,
     known: Mutex<Known>,
     news: Notify,
-    /// What they have acknowledged while this node led.
+    /// The indexes that followers have acknowledged to this leader.
     pub(crate) acknowledged: Acknowledged,
     pub(crate) confirmations: Confirmations,
     pub(crate) round_trips: RoundTrips,
@@ -37,13 +36,13 @@ struct Known {
     addresses: BTreeMap<u64, String>,
     stores: Stores,
     committed: Arc<StoredMembership>,
-    /// Every master that this process has heard of, with its addresses; former members too.
+    /// Ids and addresses of all masters known to this process, including former members.
     seen: BTreeSet<(u64, String)>,
 }
 
 impl Members {
-    /// `own` is the number of the own directory, `stake` the log's, `stores` what the directory
-    /// remembers.
+    /// Creates the table from the local store id `own`, the log's history flag and the persisted
+    /// store ids.
     pub(crate) fn new(own: u64, stake: Arc<AtomicBool>, stores: Stores) -> Self {
         let known = Mutex::new(Known { stores, ..Known::default() });
         Self { own, stake, known, ..Self::default() }
@@ -53,28 +52,28 @@ impl Members {
         self.own
     }
 
-    /// Whether the own directory holds an entry, a vote or a snapshot.
+    /// Returns whether the local directory holds an entry, a vote or a snapshot.
     pub(crate) fn is_formed(&self) -> bool {
         self.stake.load(Ordering::Acquire)
     }
 
-    /// Lets this node make its first promise.
+    /// Allows this node to participate although it has no history.
     pub(crate) fn admit(&self) {
         self.admitted.store(true, Ordering::Release);
     }
 
-    /// As the log does with the first promise.
+    /// Sets the history flag, as the log's first write does.
     #[cfg(test)]
     pub(crate) fn form(&self) {
         self.stake.store(true, Ordering::Release);
     }
 
-    /// Whether this node may vote and acknowledge entries.
+    /// Returns whether this node may vote and acknowledge entries.
     pub(crate) fn may_promise(&self) -> bool {
         self.is_formed() || self.admitted.load(Ordering::Acquire)
     }
 
-    /// The directory of a member; 0 if none is known.
+    /// Returns a member's store id, or 0 if it is unknown.
     pub(crate) fn store_of(&self, node: u64) -> u64 {
         self.known.lock().stores.get(&node).copied().unwrap_or_default()
     }
@@ -83,12 +82,12 @@ impl Members {
         self.known.lock().stores.clone()
     }
 
-    /// The peer address of a member by the membership in force here.
+    /// Returns a member's peer address in the effective membership.
     pub(crate) fn address_of(&self, node: u64) -> Option<String> {
         self.known.lock().addresses.get(&node).cloned()
     }
 
-    /// Remembers directories; what was known of the same nodes is replaced.
+    /// Records store ids, replacing earlier ones of the same nodes.
     pub(crate) fn adopt(&self, stores: &Stores) {
         let mut known = self.known.lock();
         let before = known.stores.clone();
@@ -98,8 +97,7 @@ impl Members {
         }
     }
 
-    /// Remembers the directory of a member that was met for the first time. Strangers are not
-    /// members.
+    /// Records a member's store id on first contact. Ignores non-members.
     pub(crate) fn meet(&self, node: u64, store: u64) {
         let mut known = self.known.lock();
         if known.addresses.contains_key(&node) && !known.stores.contains_key(&node) {
@@ -108,7 +106,7 @@ impl Members {
         }
     }
 
-    /// Takes addresses and directories from the membership in force.
+    /// Updates addresses and store ids from the effective membership.
     pub(crate) fn follow(&self, membership: &Membership) {
         let nodes = || membership.nodes();
         let stores: Stores = nodes()
@@ -125,44 +123,44 @@ impl Members {
         self.known.lock().committed = committed;
     }
 
-    /// The last membership that is known here to be committed.
+    /// Returns the last membership known to be committed.
     pub(crate) fn committed(&self) -> Arc<StoredMembership> {
         self.known.lock().committed.clone()
     }
 
-    /// Whether the membership in force has no other node.
+    /// Returns whether the effective membership has no other node.
     pub(crate) fn is_alone(&self) -> bool {
         self.known.lock().addresses.len() <= 1
     }
 
-    /// Remembers that these are or were masters of this cluster.
+    /// Records these nodes as current or former masters of the cluster.
     pub(crate) fn see(&self, membership: &Membership) {
         self.see_at(membership.nodes().map(|(node, peer)| (*node, peer.addr.clone())));
     }
 
-    /// The same by id and address; the id 0 stands for an unknown one.
+    /// Records masters by id and address. Id 0 means unknown.
     pub(crate) fn see_at(&self, masters: impl IntoIterator<Item = (u64, String)>) {
         self.known.lock().seen.extend(masters);
     }
 
-    /// The addresses of all masters that this process has heard of. Removed ones are among them,
-    /// so that they can ask and learn of their removal.
+    /// Returns the addresses of all known masters. Removed ones are included, so that they can
+    /// connect and learn of their removal.
     pub(crate) fn seen_addresses(&self) -> Vec<String> {
         self.known.lock().seen.iter().map(|(_, address)| address.clone()).collect()
     }
 
-    /// The ids of all present and former members that this node knows of.
+    /// Returns the ids of all known current and former members.
     pub(crate) fn ever(&self) -> BTreeSet<u64> {
         let known = self.known.lock();
         known.seen.iter().map(|(node, _)| node).chain(known.stores.keys()).copied().collect()
     }
 
-    /// Says that there is something to write down.
+    /// Wakes the task that persists the table.
     pub(crate) fn wake(&self) {
         self.news.notify_one();
     }
 
-    /// Waits until a directory became known since the last call. For one waiter.
+    /// Waits until the table has changed since the last call. Supports one waiter.
     pub(crate) async fn news(&self) {
         self.news.notified().await;
     }

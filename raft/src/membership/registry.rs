@@ -1,5 +1,5 @@
-//! Keeps what this node knows about the members true and durable. Must not know what entries
-//! mean. Next: `upkeep.rs`.
+//! The task that updates the member table from the Raft membership and persists the store ids and
+//! the cluster id.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(crate) struct Registry<M: Machine> {
 }
 
 impl<M: Machine> Registry<M> {
-    /// Runs while the consensus core lives.
+    /// Follows membership changes until the core stops. Never returns.
     pub(crate) async fn run(self) {
         let mut metrics = self.raft.server_metrics();
         let mut stored = self.log.stores();
@@ -32,8 +32,8 @@ impl<M: Machine> Registry<M> {
             let written =
                 if stores == stored { Ok(()) } else { self.log.set_stores(&stores).await };
             if let Err(error) = written.and(self.keep_cluster_id().await) {
-                // Not repeated: a log that cannot be written ends the process by itself.
-                tracing::debug!(%error, "the members' directories were not written down");
+                // No retry is needed: a log write error is fatal anyway.
+                tracing::debug!(%error, "cannot store the members' store ids");
             }
             stored = stores;
             tokio::select! {
@@ -44,7 +44,7 @@ impl<M: Machine> Registry<M> {
         std::future::pending().await
     }
 
-    /// The id that a leader told when it added this node.
+    /// Persists the cluster id received from the leader that added this node.
     async fn keep_cluster_id(&self) -> io::Result<()> {
         let Some(mut identity) = self.log.identity() else { return Ok(()) };
         let cluster = self.handshake.cluster();

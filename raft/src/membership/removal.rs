@@ -1,11 +1,11 @@
 //! Stops a node that is no longer a cluster member, and keeps its directory from starting again.
 //!
-//! Nobody tells a member that it was removed: the leader just stops calling it. So a node without
-//! a leader asks the members that it knows for their committed membership. The answers also name
-//! members that joined while this node was away, which TLS then lets in.
+//! A removed member is not notified; the leader just stops calling it. So a node without a leader
+//! asks the members it knows for their committed membership. The responses also name members that
+//! joined while it was down, which TLS then admits.
 //!
-//! A node that founded a cluster alone asked nobody first (see `formation.rs`). It learns of a
-//! wiped disk when the cluster that grew out of its former directory calls.
+//! A node that formed a one-node cluster had no peers to check with (see `formation.rs`). It learns
+//! that its disk was wiped when the cluster that grew from its former directory calls.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,9 +27,9 @@ use crate::machine::Machine;
 use crate::membership::peers::Members;
 use crate::network::{self, Handshake};
 
-/// Holds the reason, as text.
+/// Name of the marker file, which holds the reason as text.
 const FILE: &str = "dismissed";
-/// Bytes of it that are read.
+/// Maximum bytes read from the marker file.
 const REASON_BYTES_MAX: u64 = 1024;
 
 pub(crate) struct Dismissal<M: Machine> {
@@ -42,12 +42,13 @@ pub(crate) struct Dismissal<M: Machine> {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) environment: Environment,
     pub(crate) work_dir: PathBuf,
-    /// Time between two rounds of questions.
+    /// Interval between polls.
     pub(crate) pause: Duration,
 }
 
 impl<M: Machine> Dismissal<M> {
-    /// Never returns.
+    /// Waits for a removal or a wiped disk, writes the marker and reports a fatal error. Never
+    /// returns.
     pub(crate) async fn run(self) {
         let id = MasterId(self.id);
         let end = tokio::select! {
@@ -55,17 +56,17 @@ impl<M: Machine> Dismissal<M> {
             by = self.handshake.displaced() => FatalError::Wiped(Wiped { id, by: MasterId(by) }),
             by = self.removed() => FatalError::Removed { id, by: MasterId(by) },
         };
-        // Otherwise each restart would serve until it has found out again.
+        // Without the marker, each restart would serve until it detects this again.
         if let Err(error) = note(self.environment.disk.as_ref(), &self.work_dir, &end) {
-            tracing::warn!(%error, "the end of this master was not noted in its work directory");
+            tracing::warn!(%error, "cannot write the removal marker to the work directory");
         }
         self.environment.fatal.fatal(&end);
         std::future::pending().await
     }
 
-    /// Waits until a peer reports a committed membership without this node that is newer than
-    /// one with it, and returns that peer. A learner that catches up also meets
-    /// memberships without itself, but older ones.
+    /// Waits until a peer reports a committed membership without this node that is newer than one
+    /// with it, and returns that peer. A learner that is catching up also sees memberships without
+    /// itself, but those are older.
     async fn removed(&self) -> u64 {
         // An initial member is in the first membership, even if it has not seen that committed.
         let mut member_at = self.is_initial.then_some(0);
@@ -93,7 +94,8 @@ impl<M: Machine> Dismissal<M> {
         }
     }
 
-    /// With this directory: the log may tell of an earlier member of the same id.
+    /// Returns whether the membership has this node with this store id. The log may contain an
+    /// earlier member with the same node id.
     fn is_in(&self, membership: &StoredMembership) -> bool {
         membership.get_node(&self.id).is_some_and(|peer| match peer.store {
             0 => self.is_initial,
@@ -101,7 +103,7 @@ impl<M: Machine> Dismissal<M> {
         })
     }
 
-    /// The committed memberships of the members that answer and are new enough to tell.
+    /// Fetches the committed memberships of the reachable members. Older builds report none.
     async fn ask(&self) -> Vec<(u64, StoredMembership)> {
         let known = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let others = known.nodes().filter(|(id, _)| **id != self.id);
@@ -124,7 +126,7 @@ fn note(disk: &dyn Disk, work_dir: &Path, end: &FatalError) -> io::Result<()> {
     file.sync_data()
 }
 
-/// Refuses a directory whose node was dismissed.
+/// Fails if the directory has the marker file.
 pub(crate) fn check(disk: &dyn Disk, work_dir: &Path) -> Result<(), StartError> {
     let path = work_dir.join(FILE);
     let io = |source| StartError::Io { path: path.clone(), source };

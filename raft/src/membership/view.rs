@@ -1,4 +1,4 @@
-//! The members at one moment, and what may be done to them. Must not know how it is done.
+//! A point-in-time view of the members, with the checks that membership changes must pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,22 +21,22 @@ pub(super) struct Picture {
     pub(super) me: u64,
     pub(super) is_leading: bool,
     pub(super) membership: Arc<StoredMembership>,
-    /// Members that answered lately, this node included.
+    /// Members that responded recently, including this node.
     pub(super) answering: BTreeSet<u64>,
     matched: BTreeMap<u64, Option<LogId>>,
     last_log: Option<u64>,
-    /// Present and former members.
+    /// Ids of current and former members.
     ever: BTreeSet<u64>,
 }
 
 impl Picture {
-    /// The members by what is known now.
+    /// Returns the current view.
     pub(super) fn of<M: Machine>(node: &Node<M>) -> Self {
         Self::since(node, None)
     }
 
-    /// The same, and only who answered a message sent after `begin` counts as answering: one that
-    /// has just died answered within the longest election timeout, too.
+    /// Returns the current view, counting as responsive only members that answered a message sent
+    /// after `begin`. One that has just died would still be within the election timeout.
     pub(super) fn since<M: Machine>(node: &Node<M>, begin: Option<Instant>) -> Self {
         let inner = &node.inner;
         let is_leading = matches!(*inner.leadership.borrow(), Leadership::Leading { .. });
@@ -66,7 +66,7 @@ impl Picture {
         }
     }
 
-    /// Position of the entry that brought this membership.
+    /// Returns the log index of this membership.
     pub(super) fn index(&self) -> LogIndex {
         LogIndex(self.membership.log_id().as_ref().map_or(0, |id| id.index))
     }
@@ -88,14 +88,14 @@ impl Picture {
         self.matched.get(&id).copied().flatten()
     }
 
-    /// Entries of the own log that a member is not known to have.
+    /// Returns the number of local entries that a member is not known to have.
     pub(super) fn lag(&self, id: u64) -> u64 {
         let entries = |last: Option<u64>| last.map_or(0, |last| last + 1);
         let matched = self.matched(id).map(|id| id.index);
         entries(self.last_log).saturating_sub(entries(matched))
     }
 
-    /// The voters after a change. Between two sets the newer one counts.
+    /// Returns the voters after a change. In a joint configuration it starts from the new set.
     pub(super) fn voters_with(&self, added: &[u64], removed: &[u64]) -> BTreeSet<u64> {
         let sets = self.membership.membership().get_joint_config();
         let mut voters = sets.last().cloned().unwrap_or_default();
@@ -104,7 +104,7 @@ impl Picture {
         voters
     }
 
-    /// The voters after `new` has taken the place of `old`.
+    /// Returns the voters after `new` replaces `old`.
     pub(super) fn voters_replacing(&self, old: MasterId, new: MasterId) -> BTreeSet<u64> {
         match self.role(old.0) {
             Role::Learner => self.voters_with(&[], &[]),
@@ -112,18 +112,18 @@ impl Picture {
         }
     }
 
-    /// Whether a replacement is done already. Not for an `old` that never was a member.
+    /// Returns whether the replacement is already complete. False if `old` never was a member.
     pub(super) fn is_replaced(&self, old: MasterId, new: MasterId) -> bool {
         let has_left = self.ever.contains(&old.0) && !self.has(old.0);
         has_left && self.has(new.0) && self.role(new.0) == Role::Voter
     }
 
-    /// One that votes already takes nobody's place: there would be a voter less.
+    /// Rejects a replacement that already votes, since the cluster would lose a voter.
     pub(super) fn expect_no_voter(&self, id: MasterId) -> Result<(), MembershipError> {
-        // In the middle of a replacement it stands in one of two sets.
+        // During a replacement it is in only one of the two sets.
         let sets = self.membership.membership().get_joint_config();
         if sets.iter().all(|voters| voters.contains(&id.0)) {
-            let reason = format!("master {id} votes already, and can take nobody's place");
+            let reason = format!("master {id} votes already and cannot replace another");
             return Err(MembershipError::Impossible { reason });
         }
         Ok(())
@@ -133,7 +133,7 @@ impl Picture {
         self.expect_member(id).map(|_| self.role(id.0))
     }
 
-    /// This member could lead, or, when none is named, another one.
+    /// Checks that `to`, or else some other voter, can take over leadership.
     pub(super) fn expect_successor(&self, to: Option<MasterId>) -> Result<(), MembershipError> {
         let Some(id) = to else {
             let is_alone = self.voters_with(&[], &[self.me]).is_disjoint(&self.answering);
@@ -163,7 +163,7 @@ impl Picture {
 
     pub(super) fn expect_caught_up(&self, id: MasterId) -> Result<(), MembershipError> {
         let lag = self.lag(id.0);
-        // A learner that was just added has matched nothing, however short the log is.
+        // A new learner has not caught up until it has matched an entry, however short the log.
         if lag > LAG_MAX || self.matched(id.0).is_none() {
             return Err(MembershipError::NotCaughtUp { id, lag, limit: LAG_MAX });
         }
@@ -177,7 +177,7 @@ impl Picture {
         Ok(())
     }
 
-    /// A quorum of these voters answers.
+    /// Checks that a quorum of `voters` is responding.
     pub(super) fn expect_quorum(&self, voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
         let answering = voters.intersection(&self.answering).count();
         let needed = voters.len() / 2 + 1;
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
     use crate::adapter::types::{CommittedLeaderId, Membership};
 
-    /// Voters 1, 2, 3 at `a1`, `a2`, `a3`, learner 4; seen by 1.
+    /// Returns node 1's view of voters 1 to 3 and learner 4, at addresses `a1` to `a4`.
     fn picture(answering: &[u64]) -> Picture {
         let peer = |id: u64| (id, Peer { addr: format!("a{id}"), store: 0 });
         let nodes: BTreeMap<u64, Peer> = (1..=4).map(peer).collect();

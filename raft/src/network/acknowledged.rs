@@ -1,13 +1,13 @@
-//! What followers have acknowledged to this leader, so that one which has lost some of it is named:
-//! its directory is an older copy, or its disk does not keep what it syncs. It is given the entries
-//! again at once, since no refusal would make the time shorter in which they lack a copy.
+//! Tracks what followers have acknowledged, to report one that later lacks those entries: its
+//! directory is an older copy, or its disk loses synced writes. The entries are resent at once,
+//! since rejecting the follower would only leave them under-replicated for longer.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-/// A term of this leader, and the index up to which a follower had its log in it.
+/// The index that a follower has acknowledged in a term of this leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Promise {
     pub(super) term: u64,
@@ -21,13 +21,13 @@ pub(crate) struct Acknowledged {
 }
 
 impl Acknowledged {
-    /// How often a follower had lost what it acknowledged, since this process began.
+    /// Returns how often a follower had lost acknowledged entries since this process started.
     pub(crate) fn losses(&self) -> u64 {
         self.losses.load(Ordering::Relaxed)
     }
 
-    /// What `peer` has promised so far. Only that holds for the answers to what is sent from now
-    /// on: other answers may overtake them.
+    /// Returns what `peer` has acknowledged so far in `term`. Read it before sending a request,
+    /// since later acknowledgements may overtake that request's response.
     pub(super) fn of(&self, peer: u64, term: u64) -> Option<Promise> {
         self.by_peer.lock().get(&peer).copied().filter(|promise| promise.term == term)
     }
@@ -38,7 +38,8 @@ impl Acknowledged {
         *known = promise.max(*known);
     }
 
-    /// `peer` lacks entry `index`, and had promised `before`. One line for each loss.
+    /// Handles a conflict at `index` from a peer that had acknowledged `before`. Logs each loss
+    /// once.
     pub(super) fn lacks(&self, peer: u64, index: u64, before: Option<Promise>) {
         let Some(broken) = before.filter(|promise| index <= promise.index) else { return };
         if self.by_peer.lock().remove(&peer).is_some() {
@@ -47,8 +48,8 @@ impl Acknowledged {
                 peer,
                 term = broken.term,
                 index,
-                "a master has lost entries that it had acknowledged, and is given them again: its \
-                 work directory is an older copy, or its disk does not keep what it syncs"
+                "a master has lost entries that it had acknowledged, and will get them again: its \
+                 work directory is an older copy, or its disk loses synced writes"
             );
         }
     }

@@ -1,8 +1,8 @@
-//! Implements the consensus library's network interface for calls to peers.
+//! Implements openraft's network interface for calls to peers.
 //!
-//! Each peer has three connections, so that neither a batch of entries nor a snapshot delays a
-//! heartbeat or a vote. Every failure of transport is reported as "unreachable", because only
-//! that makes the library back off.
+//! Each peer has three connections, so that neither entries nor snapshots delay a heartbeat or a
+//! vote. Every transport failure is reported as `Unreachable`, because only that makes openraft
+//! back off.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -49,7 +49,7 @@ use crate::snapshot::store::Image;
 pub(super) type Failure<M> = RPCError<Types<M>>;
 type Client = RaftServiceClient<Channel>;
 
-/// What a connection is for.
+/// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lane {
     /// Heartbeats, votes, transfers of leadership.
@@ -97,15 +97,15 @@ impl<M: Machine> Dialer<M> {
         Self { links: Arc::new(links) }
     }
 
-    /// The switch that holds back what would renew a follower's lease.
+    /// Returns the switch that withholds messages which would renew a follower's lease.
     pub(crate) fn silence(&self) -> Arc<Silence> {
         self.links.silence.clone()
     }
 
-    /// A connection for calls of ours.
+    /// Returns a connection to a member, for calls that do not come from openraft.
     pub(super) fn member(&self, target: u64, lane: Lane) -> io::Result<Connection<M>> {
         let address = self.links.members.address_of(target);
-        let addr = address.ok_or_else(|| io::Error::other("it is no member"))?;
+        let addr = address.ok_or_else(|| io::Error::other("the peer is not a member"))?;
         Ok(self.connection(target, &Peer { addr, store: 0 }, lane))
     }
 
@@ -116,8 +116,8 @@ impl<M: Machine> Dialer<M> {
 }
 
 impl<M: Machine> Links<M> {
-    /// The connection for this lane; it is made at the first call and again whenever it broke.
-    /// The one to a former address goes.
+    /// Returns the channel for a peer and lane, replacing one to an outdated address. It connects
+    /// lazily and reconnects after a failure.
     fn channel(
         &self,
         target: u64,
@@ -165,7 +165,7 @@ impl<M: Machine> RaftNetworkFactory<Types<M>> for Dialer<M> {
     }
 }
 
-/// Calls to one peer.
+/// A client for one peer.
 pub(crate) struct Connection<M: Machine> {
     links: Arc<Links<M>>,
     target: u64,
@@ -175,14 +175,14 @@ pub(crate) struct Connection<M: Machine> {
 }
 
 impl<M: Machine> Connection<M> {
-    /// Another handle, for a call that outlives the library's deadline.
+    /// Returns another handle, for a call that outlives openraft's deadline.
     fn detached(&self) -> Self {
         let (links, address) = (self.links.clone(), self.address.clone());
         Self { links, address, heartbeats: Heartbeats::new(), ..*self }
     }
 
     pub(super) fn client(&self, lane: Lane) -> Result<Client, Failure<M>> {
-        // The library keeps its streams when a member moves, so the address is looked up.
+        // openraft keeps its clients when a member's address changes, so look it up each time.
         let moved = self.links.members.address_of(self.target);
         let address = moved.as_ref().unwrap_or(&self.address);
         let channel =
@@ -198,7 +198,7 @@ impl<M: Machine> Connection<M> {
         request
     }
 
-    /// The message of an answer, after a look at who sent it.
+    /// Verifies the responder's hello and returns the response's message.
     pub(super) fn open<T>(&self, answer: Result<Response<T>, Status>) -> Result<T, Failure<M>> {
         let answer = answer.map_err(|status| {
             self.links.handshake.note_refusal(self.target, &status);
@@ -215,7 +215,8 @@ impl<M: Machine> Connection<M> {
         }
     }
 
-    /// Holds the answers on a stream of this term to what the peer has acknowledged before.
+    /// Returns a function that checks a stream's responses against the peer's earlier
+    /// acknowledgements.
     fn watch(&self, term: u64) -> impl Fn(&StreamAppendResult<Types<M>>) + use<M> {
         let (members, peer, lane) = (self.links.members.clone(), self.target, self.lane);
         let before = members.acknowledged.of(peer, term);
@@ -230,14 +231,14 @@ impl<M: Machine> Connection<M> {
         }
     }
 
-    /// Sends one heartbeat and notes what its answer proves.
+    /// Sends one heartbeat, and records the round trip and the confirmation of leadership.
     async fn heartbeat(self, heartbeat: AppendEntriesRequest<Types<M>>) -> Answer<M> {
         let (term, members) = (heartbeat.vote.leader_id().term(), &self.links.members);
         let (watch, mut client) = (self.watch(term), self.client(Lane::Control)?);
         let request = self.request(stream::iter([codec::append_to_wire::<M>(&heartbeat)]));
         let (moment, began) = (members.confirmations.now(), Instant::now());
         let mut answers = self.open(client.stream_append(request).await)?;
-        // The peer opens the stream at once, while its answer may wait for its disk.
+        // Measure here: the peer opens the stream at once, but its response may wait for its disk.
         members.round_trips.note(self.target, began);
         let answer = answers.message().await.map_err(|status| unreachable(&status))?;
         let answer = answer.ok_or(Undecodable::Missing("answer"));
@@ -246,7 +247,7 @@ impl<M: Machine> Connection<M> {
         if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
             members.confirmations.note(self.target, term, moment);
         }
-        // A stream that is dropped before its end is reset.
+        // Read to the end, because dropping the stream earlier resets it.
         drop(answers.message().await);
         Ok(result)
     }
@@ -299,8 +300,9 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
         S: Stream<Item = AppendEntriesRequest<Types<M>>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            // The library sleeps its backoff where its first request is polled. A connect that
-            // fails never polls it, and would be tried tens of thousands of times a second.
+            // openraft applies its backoff when the first request is polled, so poll before
+            // connecting. Otherwise a failing connect is retried tens of thousands of times a
+            // second.
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as AppendResults<'s, M>);
             };
@@ -312,8 +314,7 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
                 let result = self.heartbeats.send(previous, option.soft_ttl(), call).await?;
                 return Ok(Box::pin(stream::iter([Ok(result)])) as AppendResults<'s, M>);
             }
-            // The log was purged under this stream. With its end the library asks its core what
-            // this follower needs now, which is the snapshot.
+            // End the stream if its entries are purged. openraft then switches to the snapshot.
             let log = self.links.log.clone();
             let is_served = move |request: &AppendEntriesRequest<Types<M>>| {
                 request.prev_log_id.map_or(0, |id| id.index + 1) >= log.first()
@@ -349,13 +350,13 @@ impl<M: Machine> NetVote<Types<M>> for Connection<M> {
         self.ask_vote(&request, option.soft_ttl(), false).await
     }
 
-    /// The library's own version grants without asking.
+    /// Overrides openraft's default, which grants a pre-vote without asking the peer.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types<M>>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types<M>>, Failure<M>> {
-        // As a task, so that a link too slow for any election is still measured.
+        // Spawned, so that the round trip is measured even on a link too slow for elections.
         let (peer, deadline) = (self.detached(), option.soft_ttl());
         let asking = tokio::spawn(async move { peer.ask_vote(&request, deadline, true).await });
         asking.await.map_err(|error| unreachable(&error))?

@@ -1,7 +1,7 @@
-//! Fewer messages to followers. The library tells every advance of the committed position in a
-//! message of its own unless entries go out at that moment. While writes come one after the
-//! other, the next entries follow soon and tell it as well; so such a message waits a little for
-//! them. Nobody waits for a follower to apply. Must not know what entries mean.
+//! Reduces messages to followers. openraft sends each advance of the commit index on its own unless
+//! entries go out at that moment. Under sequential writes the next entries follow soon and carry
+//! the index too, so an empty request briefly waits for them. No client waits for a follower to
+//! apply.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use tokio::time::Instant;
 use crate::adapter::types::Types;
 use crate::machine::Machine;
 
-/// Longest time for which a follower learns later what is committed.
+/// Maximum delay of a commit notification.
 const PAUSE: Duration = Duration::from_millis(10);
 
 type Append<M> = AppendEntriesRequest<Types<M>>;
 
-/// The requests of one stream to a follower, without those whose word the next one brings. An
-/// answer to a later request is one to all before it.
+/// Drops empty requests that the next request supersedes. The response to a later request also
+/// acknowledges all earlier ones.
 pub(super) fn merged<M: Machine, S>(requests: S) -> impl Stream<Item = Append<M>> + Send + 'static
 where
     S: Stream<Item = Append<M>> + Send + Unpin + 'static,
@@ -27,7 +27,7 @@ where
         let mut request = requests.next().await?;
         let deadline = Instant::now() + PAUSE;
         while request.entries.is_empty() {
-            // Dropping the wait loses nothing: the stream keeps what it has begun.
+            // `next` is cancellation safe, so the timeout loses no request.
             match tokio::time::timeout_at(deadline, requests.next()).await {
                 Ok(Some(next)) => request = next,
                 Ok(None) | Err(_) => break,
@@ -47,7 +47,7 @@ mod tests {
     use crate::adapter::types::{Entry, Vote};
     use crate::log::storage_tests::{Sum, id};
 
-    /// A request after entry `previous`, with that many entries.
+    /// Returns a request with `entries` entries after index `previous`.
     fn request(previous: u64, entries: u64) -> Append<Sum> {
         let entry = |index| Entry::<Sum>::new(id(index), EntryPayload::Blank);
         Append::<Sum> {
@@ -58,7 +58,7 @@ mod tests {
         }
     }
 
-    /// What goes out for what comes in, in order: the last entry before it, and its own.
+    /// Checks the merged requests, each given as (previous index, number of entries).
     async fn check(given: &[(u64, u64)], expected: &[(u64, u64)]) {
         let given: Vec<_> = given.iter().map(|(at, entries)| request(*at, *entries)).collect();
         let found: Vec<_> = merged::<Sum, _>(stream::iter(given)).collect().await;

@@ -1,15 +1,16 @@
-//! Which peers have confirmed this leader since a given moment, by their answers to heartbeats.
+//! Tracks which peers have confirmed this leader, by answering a heartbeat, since a given logical
+//! time.
 //!
-//! The library's own record is no proof. It dates an answer on a stream of entries by the newest
-//! request that ends at the same entry, and it is given late answers to earlier heartbeats (see
-//! `heartbeats.rs`). Here an answer counts only for the request that it answers.
+//! openraft's own record is not a proof. It dates a response on the entry stream by the newest
+//! request that ends at the same entry, and it is given late responses to earlier heartbeats (see
+//! `heartbeats.rs`). Here a response counts only for its own request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
-/// A place in the order of heartbeats and reads. A clock could give two of them the same time.
+/// A logical timestamp that orders heartbeats and reads. A real clock could give two the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment(u64);
 
@@ -21,12 +22,12 @@ pub(crate) struct Confirmations {
 }
 
 impl Confirmations {
-    /// Later than every moment before it.
+    /// Returns a timestamp later than all previous ones.
     pub(crate) fn now(&self) -> Moment {
         Moment(self.moments.fetch_add(1, Ordering::SeqCst))
     }
 
-    /// `peer` has accepted a heartbeat of `term` that was sent after `began`.
+    /// Records that `peer` accepted a heartbeat of `term` that was sent after `began`.
     pub(super) fn note(&self, peer: u64, term: u64, began: Moment) {
         self.newest.send_modify(|newest| {
             let known = newest.entry(peer).or_insert((term, began));

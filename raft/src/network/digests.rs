@@ -1,4 +1,4 @@
-//! Calls of ours about the state of members, which the consensus library knows nothing of.
+//! Client calls for divergence detection and repair, which bypass openraft.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::health::divergence;
 use crate::machine::Machine;
 use crate::snapshot::download::Partial;
 
-/// Longest wait until a leader has made a snapshot and begins to send it.
+/// Timeout for the leader to build a snapshot and start sending it.
 const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(60);
 
 impl<M: Machine> Dialer<M> {
@@ -29,7 +29,7 @@ impl<M: Machine> Dialer<M> {
         connection.open(answer).map_err(io::Error::other)
     }
 
-    /// Tells a member that its state is not that of the majority.
+    /// Notifies a member that its state differs from the majority's.
     pub(crate) async fn tell_quarantine(
         &self,
         target: u64,
@@ -42,7 +42,8 @@ impl<M: Machine> Dialer<M> {
         connection.open(answer).map(drop).map_err(io::Error::other)
     }
 
-    /// Takes a snapshot of the leader that reaches at least so far.
+    /// Downloads a snapshot that covers index `at_least` from the leader, resuming a partial
+    /// download.
     pub(crate) async fn fetch_snapshot(
         &self,
         target: u64,

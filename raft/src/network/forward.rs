@@ -1,5 +1,5 @@
-//! What a follower has to say to the log: it hands a command to the leader, whose owner takes it
-//! from there. Nothing of it is durable. Must not know what a command means. Next: `server.rs`.
+//! Forwards commands from a follower to the leader, where the application polls for them. Forwarded
+//! commands are only queued in memory.
 
 use std::io;
 
@@ -14,10 +14,10 @@ use crate::leadership::Leadership;
 use crate::machine::Machine;
 use crate::node::Node;
 
-/// Commands that wait to be taken, at most.
+/// Maximum number of queued commands.
 const WAITING_MAX: usize = 16;
 
-/// Commands that peers have handed in.
+/// Commands forwarded by peers.
 #[derive(Default)]
 pub(crate) struct Mailbox(Mutex<Vec<wire::Relayed>>);
 
@@ -33,10 +33,10 @@ impl Mailbox {
 }
 
 impl<M: Machine> Node<M> {
-    /// Hands a command to the leader that this node follows.
+    /// Forwards a command to the current leader.
     ///
     /// # Errors
-    /// When there is none, or it has not said that it has the command.
+    /// Fails if this node follows no leader, or the leader does not confirm receipt.
     pub async fn relay(&self, command: &M::Command) -> io::Result<()> {
         let Leadership::Following { leader, .. } = *self.inner.leadership.borrow() else {
             return Err(io::Error::other("no other master leads"));
@@ -48,7 +48,7 @@ impl<M: Machine> Node<M> {
         connection.open(answer).map(drop).map_err(io::Error::other)
     }
 
-    /// What peers have handed in since the last call, as far as it can be read.
+    /// Takes the commands forwarded since the last call, dropping those that cannot be decoded.
     #[must_use]
     pub fn take_relayed(&self) -> Vec<M::Command> {
         let waiting = std::mem::take(&mut *self.inner.mailbox.0.lock());

@@ -1,10 +1,10 @@
-//! Heartbeats to one peer over a link whose round trip may exceed their interval.
+//! Sends heartbeats to one peer over a link whose round trip may exceed the heartbeat interval.
 //!
-//! The library gives a heartbeat one interval and then drops the call, so on such a link it would
-//! never hear an answer. Here each heartbeat is a task that outlives that deadline, and a late
-//! answer is handed to the library for its next heartbeat. The library then overestimates how
-//! recently it was acknowledged. That only decides whether it accepts proposals and refuses votes:
-//! commitment counts entries, and reads have their own proof.
+//! openraft cancels a heartbeat after one interval, so on such a link it would never get a
+//! response. Here each heartbeat is a task that outlives that deadline, and a late response is
+//! returned for the next heartbeat. openraft then overestimates how recently it was acknowledged.
+//! That only affects whether it accepts proposals and rejects votes: commits count entries, and
+//! reads have their own proof.
 
 use std::io;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::machine::Machine;
 
 pub(super) type Answer<M> = Result<StreamAppendResult<Types<M>>, Failure<M>>;
 
-/// The heartbeats in flight. Each ends by its own deadline, which bounds their number.
+/// The heartbeats in flight. Each has a timeout, which bounds their number.
 pub(super) struct Heartbeats<M: Machine>(JoinSet<Ended<M>>);
 
 struct Ended<M: Machine> {
@@ -30,13 +30,13 @@ struct Ended<M: Machine> {
 }
 
 impl<M: Machine> Ended<M> {
-    /// Whether this may stand for the answer to a later heartbeat after `previous`. One that came
-    /// in time may not: on a fast link every answer would stay one heartbeat behind.
+    /// Returns whether this response can be reused for a later heartbeat after `previous`. Only a
+    /// late one can, or on a fast link every response would stay one heartbeat behind.
     fn stands_for(&self, previous: Option<LogId>) -> bool {
         self.is_late
             && match &self.answer {
                 Ok(Ok(_) | Err(StreamAppendError::HigherVote(_))) => true,
-                // The library takes a conflict to be about the entry of its current heartbeat.
+                // openraft assumes that a conflict refers to its current heartbeat's entry.
                 Ok(Err(StreamAppendError::Conflict(_))) => self.previous == previous,
                 Err(_) => false,
             }
@@ -48,15 +48,15 @@ impl<M: Machine> Heartbeats<M> {
         Self(JoinSet::new())
     }
 
-    /// Starts `call`. Returns its answer, or that of an earlier call which took `late` or longer.
+    /// Starts `call`. Returns its response, or that of an earlier call that took `late` or longer.
     pub(super) async fn send(
         &mut self,
         previous: Option<LogId>,
         late: Duration,
         call: impl Future<Output = Answer<M>> + Send + 'static,
     ) -> Answer<M> {
-        // Only the newest of those that ended meanwhile: a backlog would make a peer that has
-        // died since look alive for as many heartbeats.
+        // Use only the newest finished call. A backlog would make a dead peer look alive for that
+        // many heartbeats.
         let ended = std::iter::from_fn(|| self.0.try_join_next()).flatten();
         let waiting = ended.filter(|ended| ended.stands_for(previous)).last();
         let began = Instant::now();

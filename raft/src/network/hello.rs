@@ -1,5 +1,5 @@
-//! Who speaks: each call and each answer carries a `Hello`, so a process of another cluster, a
-//! wrong address or a doubled id is refused before anything is said. Next: `client.rs`.
+//! The peer handshake. Every call and response carries a `Hello`, so that a process of another
+//! cluster, a wrong address or a duplicate id is rejected before any message is handled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::adapter::codec;
 use crate::health::disk_reserve::Room;
 use crate::membership::peers::Members;
 
-/// Version of the protocol that this program speaks, and the highest that it understands.
+/// Protocol version that this build sends, and the highest that it accepts.
 const PROTOCOL: u32 = 1;
 const KEY: &str = "holdfast-hello-bin";
 
-/// Why two processes do not talk.
+/// A reason to reject a peer. The text is sent to it in the gRPC status.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum Mismatch {
     #[error("the call carries no hello")]
@@ -49,24 +49,25 @@ pub(crate) enum Mismatch {
     Disowned(u64),
 }
 
-/// What a hello is checked for.
+/// The set of checks for a hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scope {
-    /// Everything.
+    /// All checks.
     Call,
-    /// All but the data directory: who asks may have to learn that its own is the wrong one.
+    /// Does not reject a wrong store id, because the caller may need the response to learn that its
+    /// disk was wiped.
     Greeting,
 }
 
-/// Which cluster a directory is of, and since which restore or recovery.
+/// A directory's cluster id and lineage. The lineage changes with each restore or recovery.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Cluster {
-    /// Empty while it is not known.
+    /// Empty until it is known.
     pub(crate) id: String,
     pub(crate) lineage: u64,
 }
 
-/// This process towards its peers, and what they told about themselves.
+/// This process's identity towards its peers, and the last hello of each peer.
 #[derive(Debug)]
 pub(crate) struct Handshake {
     node: u64,
@@ -78,13 +79,13 @@ pub(crate) struct Handshake {
     cluster: RwLock<Cluster>,
     members: Arc<Members>,
     met: Mutex<BTreeMap<u64, wire::Hello>>,
-    /// Mismatches that were logged: one line each, however often the peer tries.
+    /// Mismatches already logged, so that a retrying peer causes only one line.
     logged: Mutex<BTreeSet<String>>,
-    /// The peer that knows this node with another data directory, while this one promised nothing.
+    /// The peer that has another store id for this node. Set only while this node has no history.
     disowned: watch::Sender<Option<u64>>,
-    /// Whether this directory founded a cluster by itself, and so without asking anybody.
+    /// Whether this directory formed a one-node cluster, and thus never checked with peers.
     is_lone_founder: bool,
-    /// The peer that calls such a node as a member with another data directory.
+    /// The peer that called such a node expecting another store id.
     displaced: watch::Sender<Option<u64>>,
 }
 
@@ -120,28 +121,28 @@ impl Handshake {
         self.node
     }
 
-    /// Who knows this node with another data directory; only while this one is fresh.
+    /// Subscribes to the peer that has another store id for this node, which has no history.
     pub(crate) fn disowned(&self) -> watch::Receiver<Option<u64>> {
         self.disowned.subscribe()
     }
 
-    /// Waits until a peer shows that this node founded a second cluster in the place of a member
-    /// whose disk was wiped, and returns that peer.
+    /// Waits until a peer reveals that this node formed a second cluster on a member's wiped disk,
+    /// and returns that peer.
     pub(crate) async fn displaced(&self) -> u64 {
         let mut displaced = self.displaced.subscribe();
         let by = displaced.wait_for(Option::is_some).await.expect("the sender is borrowed here");
         by.unwrap_or_default()
     }
 
-    /// Whether the caller counts on this id at this address, with another directory. A node whose
-    /// own cluster has grown holds what others need, and only refuses the caller.
+    /// Returns whether the caller expects this node id at this address with another store id. A
+    /// node whose own cluster has grown holds data that others need, so it only rejects the caller.
     fn is_displaced_by(&self, hello: &wire::Hello) -> bool {
         let is_meant = hello.to == self.node && hello.node != self.node;
         let is_other = hello.you != 0 && hello.you != self.members.own();
         self.is_lone_founder && is_meant && is_other && self.members.is_alone()
     }
 
-    /// What this process says to `to`; 0 in an answer.
+    /// Builds the hello for node `to`, which is 0 in a response.
     pub(crate) fn hello(&self, to: u64) -> wire::Hello {
         let cluster = self.cluster.read().clone();
         wire::Hello {
@@ -163,8 +164,8 @@ impl Handshake {
         }
     }
 
-    /// The answer to a greeting: everything that a node without a history has to know before it
-    /// makes its first promise.
+    /// Builds the response to a greeting. It adds the store ids and the committed membership, which
+    /// formation and removal detection need.
     pub(crate) fn introduction(&self) -> wire::Hello {
         let known = |(node, store)| wire::KnownStore { node, store };
         let stores = self.members.stores().into_iter().map(known).collect();
@@ -188,7 +189,7 @@ impl Handshake {
         id.clone_into(&mut self.cluster.write().id);
     }
 
-    /// Takes the cluster of the leader that added this node, unless one is known.
+    /// Adopts the cluster id of the leader that added this node, unless one is known.
     pub(crate) fn join(&self, leader: &wire::Hello) {
         let mut known = self.cluster.write();
         if known.id.is_empty() && !leader.cluster_id.is_empty() {
@@ -197,38 +198,38 @@ impl Handshake {
         }
     }
 
-    /// The public address that `node` announced.
+    /// Returns the public address that `node` announced.
     pub(crate) fn advertise_of(&self, node: u64) -> Option<String> {
         self.met.lock().get(&node).map(|hello| hello.advertise.clone())
     }
 
-    /// The feature level that `node` announced when it was last met; 0 if it never was.
+    /// Returns the feature level that `node` last announced, or 0 without any contact.
     pub(crate) fn level_of(&self, node: u64) -> u32 {
         self.met.lock().get(&node).map_or(0, |hello| hello.level)
     }
 
-    /// Whether the disk of `node` was full when it was last met.
+    /// Returns whether `node` last reported a full disk.
     pub(crate) fn is_full(&self, node: u64) -> bool {
         self.met.lock().get(&node).is_some_and(|hello| hello.is_full)
     }
 
-    /// Puts the hello of this process into the metadata of a call or an answer.
+    /// Adds this process's hello to the metadata of a call or response.
     pub(crate) fn stamp(&self, metadata: &mut MetadataMap, to: u64) {
         metadata.insert_bin(key(), MetadataValue::from_bytes(&self.hello(to).encode_to_vec()));
     }
 
-    /// Checks the hello of a call or an answer, remembers it, and tells who it was.
+    /// Validates, records and returns the hello of a call or response.
     pub(crate) fn check(&self, metadata: &MetadataMap) -> Result<wire::Hello, Status> {
         self.examine(metadata, Scope::Call)
     }
 
-    /// As [`Self::check`], for whoever greets.
+    /// Like `check`, but tolerates a wrong store id.
     pub(crate) fn check_greeting(&self, metadata: &MetadataMap) -> Result<wire::Hello, Status> {
         self.examine(metadata, Scope::Greeting)
     }
 
-    /// The answer to a call from a master whose certificate names no known one. A node on a wiped
-    /// disk knows none of its former peers, so such a call may still displace it.
+    /// Returns the status for a caller whose certificate matches no known master. A node on a wiped
+    /// disk knows none of its former peers, so such a call may still reveal the wipe.
     pub(crate) fn refuse_unknown(&self, metadata: &MetadataMap) -> Status {
         if let Some(hello) = decode(metadata).filter(|hello| self.is_displaced_by(hello)) {
             self.displaced.send_replace(Some(hello.node));
@@ -238,7 +239,7 @@ impl Handshake {
 
     fn examine(&self, metadata: &MetadataMap, scope: Scope) -> Result<wire::Hello, Status> {
         let hello = decode(metadata);
-        // Before the cluster ids are compared, which differ. A greeting proves nothing: an
+        // Check this before the cluster ids, which would differ. A greeting is no proof: an
         // operator may have given another cluster the wrong address.
         if let Some(hello) = &hello
             && scope == Scope::Call
@@ -268,7 +269,7 @@ impl Handshake {
         })
     }
 
-    /// Notes that a peer refuses this node, once for each reason.
+    /// Logs that a peer rejects this node, once per reason.
     pub(crate) fn note_refusal(&self, peer: u64, status: &Status) {
         if status.code() == Code::FailedPrecondition {
             let text = format!("master {peer} refuses this master: {}", status.message());
@@ -284,7 +285,8 @@ impl Handshake {
         }
     }
 
-    /// A member is its data directory: what it voted and acknowledged stands there.
+    /// Checks both store ids. A member's votes and entries are in its directory, so another
+    /// directory is a different member.
     fn compare_store(&self, hello: &wire::Hello) -> Result<(), Mismatch> {
         let (node, own) = (hello.node, self.members.own());
         if hello.you != 0 && own != 0 && hello.you != own {
@@ -293,7 +295,7 @@ impl Handshake {
             }
             return Err(Mismatch::Disowned(node));
         }
-        // Before its formation a node knows no member for sure, and counts on none.
+        // A node without history has no reliable store ids and relies on no peer yet.
         if hello.store == 0 || !self.members.is_formed() {
             return Ok(());
         }
@@ -344,7 +346,7 @@ fn key() -> BinaryMetadataKey {
     BinaryMetadataKey::from_static(KEY)
 }
 
-/// SHA-256 of the sorted members; empty without members.
+/// Returns the SHA-256 of the sorted members, or nothing if there are none.
 fn hash_of(peers: &[wire::Member]) -> Vec<u8> {
     if peers.is_empty() {
         return Vec::new();
@@ -419,7 +421,7 @@ mod tests {
         assert_eq!(two.advertise_of(1).as_deref(), Some("public1:1"));
     }
 
-    /// A call of node 1 as node 2 sees it, which knows these directories.
+    /// Checks a hello from node 1 on a node 2 that knows these store ids.
     fn call(stores: Stores, hello: &wire::Hello, is_formed: bool) -> (Handshake, Result<(), Code>) {
         let two = knowing(2, "c", "a:1", stores);
         if is_formed {

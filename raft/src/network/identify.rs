@@ -1,4 +1,4 @@
-//! One question on a fresh connection: who is there? Must not know why it is asked.
+//! Identifies the node at an address with one `Greet` call on a new connection.
 
 use std::io;
 
@@ -12,18 +12,18 @@ use tonic::{Code, Request, Status};
 use super::{CALL_TIMEOUT, Handshake};
 use crate::adapter::env::{Network, Socket};
 
-/// Why nobody answered as who was asked for.
+/// Failure to identify the expected node.
 #[derive(Debug, Error)]
 pub(crate) enum Unmet {
-    /// Nobody answers.
+    /// There was no response.
     #[error("nobody answers: {0}")]
     Silent(String),
-    /// Whoever answers is somebody else.
+    /// A process responded, but the handshake failed.
     #[error("{0}")]
     Stranger(String),
 }
 
-/// Connects to `address` and asks whether it is `node`.
+/// Connects to `address` and checks that `node` responds there.
 pub(crate) async fn meet(
     network: &dyn Network,
     handshake: &Handshake,
@@ -42,7 +42,7 @@ pub(crate) async fn meet(
     tokio::time::timeout(CALL_TIMEOUT, meeting).await.map_err(silent)?
 }
 
-/// Asks who is at the other end of a fresh connection.
+/// Sends a greeting over a new connection and returns the peer's hello.
 pub(crate) async fn greet(
     handshake: &Handshake,
     socket: Box<dyn Socket>,
@@ -53,7 +53,7 @@ pub(crate) async fn greet(
     let mut socket = Some(socket);
     let connector = tower::service_fn(move |_: Uri| {
         let socket = socket.take().map(TokioIo::new);
-        // One connection, one question: nobody connects again behind our back.
+        // The socket is single use, so that tonic cannot silently reconnect.
         std::future::ready(socket.ok_or(io::Error::from(io::ErrorKind::NotConnected)))
     });
     let channel = Endpoint::from_shared(format!("http://{address}"))

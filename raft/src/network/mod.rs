@@ -1,7 +1,18 @@
-//! Peers talking to peers over gRPC streams. Must not know what entries mean.
-//! Reading order: `hello.rs` (who speaks), `greeting.rs`, `client.rs`, `heartbeats.rs`,
-//! `confirmations.rs`, `acknowledged.rs`, `round_trips.rs`, `commits.rs`, `audit.rs`, `relay.rs`,
-//! `server.rs`, `transfer.rs`, `socket.rs`.
+//! gRPC between masters. Every call and response carries a `Hello` that identifies the sender, and
+//! each peer has separate connections for control messages, entries and snapshots.
+//!
+//! - `hello.rs`: the identity check on every call
+//! - `identify.rs`: asks which node listens at an address
+//! - `client.rs`, `server.rs`: outgoing and incoming Raft calls
+//! - `socket.rs`: the accept loop and disconnect detection
+//! - `heartbeats.rs`: heartbeats over slow links
+//! - `confirmations.rs`: proof of leadership for linearizable reads
+//! - `acknowledged.rs`: detects followers that lost acknowledged entries
+//! - `round_trips.rs`: round-trip times
+//! - `commits.rs`: merges commit notifications into later appends
+//! - `transfer.rs`: resumable snapshot transfer
+//! - `digests.rs`: calls for divergence detection and repair
+//! - `forward.rs`: forwards commands from followers to the leader
 
 mod acknowledged;
 mod client;
@@ -28,16 +39,15 @@ pub(crate) use identify::{Unmet, greet, meet};
 pub(crate) use round_trips::RoundTrips;
 pub(crate) use server::{PeerService, serve};
 
-/// Longest time to connect: two round trips with TLS.
+/// Connect timeout, which must cover two round trips with TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longest time until a call is answered or a stream is open, the time to connect included. The
-/// library's own deadlines follow from its timers, and may be shorter than a round trip.
+/// Timeout for a response or for opening a stream, including the connect. openraft's own deadlines
+/// derive from its timers and may be shorter than a round trip.
 const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Idle time after which a connection is probed. A peer that vanished without a reset is
-/// noticed after this and [`KEEPALIVE_TIMEOUT`]; without it a stream would hang until the
-/// system gives up, many minutes later.
+/// Idle time before an HTTP/2 ping. A peer that vanished without a reset is detected after this
+/// plus `KEEPALIVE_TIMEOUT`, instead of after TCP's timeout of many minutes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
-/// Time that a probe may take.
+/// Timeout of a keepalive ping.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Flow-control windows that hold a few full messages.
 const STREAM_WINDOW: u32 = 4 << 20;

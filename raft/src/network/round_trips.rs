@@ -1,4 +1,4 @@
-//! Measured round trips to peers, so that an operator can see a slow link.
+//! Measures round-trip times to peers, so that an operator can see a slow link.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Samples that are kept of each peer.
+/// Samples kept per peer.
 const SAMPLES_MAX: usize = 5;
-/// Fewer say nothing: the first call includes the time to connect.
+/// Samples needed for a result, since the first call includes the time to connect.
 const SAMPLES_MIN: usize = 3;
 /// Older samples do not count.
 const AGE_MAX: Duration = Duration::from_secs(30);
@@ -16,11 +16,11 @@ const AGE_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips(Mutex<BTreeMap<u64, Samples>>);
 
-/// When each was taken, and its value; the newest last.
+/// Time and value of each sample, newest last.
 type Samples = VecDeque<(Instant, Duration)>;
 
 impl RoundTrips {
-    /// Notes a call to `peer` that began at `began` and was answered now, without disk I/O.
+    /// Records a call to `peer` that started at `began` and was just answered without disk I/O.
     pub(super) fn note(&self, peer: u64, began: Instant) {
         let mut by_peer = self.0.lock();
         let samples = by_peer.entry(peer).or_default();
@@ -30,7 +30,7 @@ impl RoundTrips {
         samples.push_back((Instant::now(), began.elapsed()));
     }
 
-    /// The median of the recent calls to `peer`.
+    /// Returns the median round-trip time of the recent calls to `peer`.
     pub(crate) fn of(&self, peer: u64) -> Option<Duration> {
         self.0.lock().get(&peer).and_then(median)
     }

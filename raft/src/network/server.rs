@@ -1,5 +1,4 @@
-//! Calls from peers, handed to the consensus library. Must not know what entries mean.
-//! Next: `socket.rs`.
+//! The gRPC service for peers. It checks each caller and passes Raft calls to openraft.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -54,11 +53,11 @@ pub(crate) struct PeerService<M: Machine> {
     pub(crate) partial: Arc<Partial>,
     pub(crate) heartbeat: Duration,
     pub(crate) fatal: Arc<dyn FatalHook>,
-    /// Whether this node has no initial members to form a cluster with.
+    /// Whether this node waits to be added to a cluster instead of forming one.
     pub(crate) is_joining: bool,
 }
 
-/// A peer's process, and the connection on which it calls.
+/// The caller's incarnation and connection.
 struct Caller {
     boot: u64,
     line: Line,
@@ -87,7 +86,7 @@ pub(crate) async fn serve<M: Machine>(
         )
         .await;
     if let Err(error) = served {
-        tracing::error!(%error, "peers are no longer served");
+        tracing::error!(%error, "the peer server has stopped");
     }
 }
 
@@ -110,7 +109,7 @@ impl<M: Machine> PeerService<M> {
         response
     }
 
-    /// Checks who calls, and notes that its process has this connection.
+    /// Validates the caller and attributes the connection to its process.
     fn admit<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
         let Origin { line, is_known } = origin(request);
         if !is_known {
@@ -122,8 +121,8 @@ impl<M: Machine> PeerService<M> {
         Ok(Caller { boot: hello.boot, line: line.clone() })
     }
 
-    /// A node without a history promises nothing before it is sure that it never had one (see
-    /// `formation.rs`). One that waits to be added is sure when a leader knows its directory.
+    /// Rejects calls while a node without history might have a wiped disk (see
+    /// `membership/formation.rs`). A joining node is admitted once a leader sends its store id.
     fn may_promise_to(&self, caller: &wire::Hello) -> Result<(), Status> {
         let members = &self.members;
         if members.may_promise() {
@@ -137,8 +136,8 @@ impl<M: Machine> PeerService<M> {
         Ok(())
     }
 
-    /// A vote that cannot be written down would only block the core, and the candidate with it. A
-    /// node in quarantine takes no part.
+    /// Fails if the disk is stalled or the state is quarantined. A vote that cannot be written
+    /// would block the core and the candidate.
     fn expect_fitness(&self) -> Result<(), Status> {
         if self.stall.is_on() {
             return Err(Status::unavailable("the disk of this master does not answer"));
@@ -149,7 +148,7 @@ impl<M: Machine> PeerService<M> {
         }
     }
 
-    /// Whoever judges a member must lead it.
+    /// Checks that `vote` is that of this node's leader. Only the leader may compare or quarantine.
     fn expect_leader(&self, vote: Option<&wire::Vote>) -> Result<(), Status> {
         let vote = vote.ok_or_else(|| invalid("there is no vote"))?;
         let metrics = self.raft.server_metrics();
@@ -160,8 +159,8 @@ impl<M: Machine> PeerService<M> {
         }
     }
 
-    /// The requests of one stream. An unreadable one ends the stream: to skip it would leave a
-    /// gap in the middle of the pipeline.
+    /// Decodes the requests of one stream. An undecodable request ends the stream, since skipping
+    /// it would leave a gap in the pipeline.
     fn requests(
         &self,
         input: Streaming<wire::AppendRequest>,
@@ -173,13 +172,14 @@ impl<M: Machine> PeerService<M> {
             let message = match input.message().await {
                 Ok(message) => message?,
                 Err(status) => {
-                    tracing::debug!(%status, "a peer's stream of entries broke");
+                    tracing::debug!(%status, "a peer's entry stream failed");
                     return None;
                 }
             };
             match codec::append_from_wire::<M>(message) {
                 Ok(request) => {
-                    // What a dead process sent last is no sign of its life.
+                    // Buffered messages from a closed connection do not show that the leader is
+                    // alive.
                     if caller.line.is_open() {
                         heard.note(&request.vote, caller.boot);
                     }
@@ -201,10 +201,11 @@ impl<M: Machine> PeerService<M> {
 
 #[tonic::async_trait]
 impl<M: Machine> RaftService for PeerService<M> {
-    /// Not a call of a leader, so its connection is not noted: it ends with the answer.
+    /// The connection is not attributed to the caller, since it closes after the response and that
+    /// must not trigger a failover.
     async fn greet(&self, request: Request<wire::Hello>) -> Result<Response<wire::Hello>, Status> {
-        // A master that was removed long ago is unknown, and learns of its removal from the
-        // answer. Nothing that it says is remembered.
+        // A master that was removed long ago is unknown, but needs the response to learn of its
+        // removal. Its hello is not recorded.
         if origin(&request).is_known {
             self.handshake.check_greeting(request.metadata())?;
         }
@@ -243,7 +244,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         self.admit(&request)?;
         self.expect_fitness()?;
         let request = codec::vote_request_from_wire::<M>(request.get_ref()).map_err(invalid)?;
-        // A transfer is authorised by the living leader.
+        // A transfer is authorised by a live leader, so no probe is needed.
         match request.leadership_transfer {
             true => self.heard.note_handover(),
             false => self.failover.before_vote(request.vote.leader_id().term()).await,

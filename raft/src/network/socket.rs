@@ -1,5 +1,5 @@
-//! Accepted connections: an accept loop that survives errors, and sockets that close with the
-//! node and tell their end at once, before any protocol above them has noticed it.
+//! The accept loop, and peer sockets that close when the node stops and report a disconnect before
+//! HTTP/2 notices it.
 
 use std::convert::Infallible;
 use std::io;
@@ -18,10 +18,10 @@ use crate::adapter::env::{Accepted, BoxFuture, Listener, Socket};
 use crate::leadership::failover::{Line, Lines};
 use crate::membership::peers::Members;
 
-/// Pause after a failed accept: a process out of descriptors would spin otherwise.
+/// Pause after a failed accept, so that a process without free descriptors does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Accepts until the caller drops the stream. An error is no reason to stop listening.
+/// Accepts connections until the stream is dropped. Errors are logged and retried.
 pub(super) fn incoming(
     listener: Box<dyn Listener>,
     members: Arc<Members>,
@@ -38,7 +38,7 @@ pub(super) fn incoming(
                     return Some((Ok(peer), (listener, known, lines, closing)));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a peer connection was not accepted");
+                    tracing::warn!(%error, "cannot accept a peer connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -46,15 +46,15 @@ pub(super) fn incoming(
     })
 }
 
-/// The connection on which a call came.
+/// The connection on which a call arrived.
 #[derive(Debug, Clone)]
 pub(super) struct Origin {
     pub(super) line: Line,
-    /// See [`Accepted`].
+    /// Whether the caller is a known master.
     pub(super) is_known: bool,
 }
 
-/// A connection from a peer. Its streams never end by themselves, so it ends with the node.
+/// A connection from a peer. Its streams are long-lived, so it must be closed when the node stops.
 pub(super) struct PeerSocket {
     socket: Box<dyn Socket>,
     origin: Origin,
@@ -67,7 +67,7 @@ impl PeerSocket {
         let Accepted { socket, is_known } = accepted;
         let closing: BoxFuture<'static, ()> = match is_known {
             true => Box::pin(closing.cancelled_owned()),
-            // Time for one call. Its next connection is judged anew: it may be known by then.
+            // Allow time for one call. The peer may be known by the time it reconnects.
             false => Box::pin(async move {
                 let _ = tokio::time::timeout(CALL_TIMEOUT, closing.cancelled()).await;
             }),

@@ -1,5 +1,5 @@
-//! A snapshot on the wire: sent chunk by chunk, and checked where it comes in. Must not know why
-//! it is sent. Next: `socket.rs`.
+//! Sends a snapshot as a stream of chunks, and receives and verifies one. Transfers can resume
+//! after an interruption.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use crate::snapshot::download::Partial;
 use crate::snapshot::store;
 use crate::snapshot::store::{Head, Image, Source};
 
-/// The snapshot as messages, each chunk read when its turn comes. A chunk that cannot be read
-/// ends the stream; the receiver then misses chunks and refuses the whole.
+/// Streams a snapshot from chunk `from`, reading chunks lazily. A read error ends the stream, and
+/// the receiver then rejects the incomplete snapshot.
 pub(super) fn parts(
     vote: &Vote,
     image: Image,
@@ -31,8 +31,8 @@ pub(super) fn parts(
     let opening = wire::SnapshotPart { part: Some(Part::Opening(opening)) };
     let mut serving = image.serve();
     let chunks = stream::unfold(from, move |number| {
-        // Until the last chunk was taken, or nobody takes any more.
-        // The second one is asked for when the first one is on its way.
+        // The transfer counts as started once a second chunk is requested, because the first was
+        // then sent. If it is dropped after that, the snapshot is retained for a resume.
         serving.iter_mut().for_each(|serving| serving.owe(number > from));
         let serving = &mut serving;
         let chunk = (number < image.head.chunks).then(|| image.chunk(number));
@@ -43,7 +43,7 @@ pub(super) fn parts(
                 Some((wire::SnapshotPart { part: Some(Part::Chunk(chunk)) }, number + 1))
             }
             Some(Err(error)) => {
-                tracing::warn!(%error, number, "sending of a snapshot stopped");
+                tracing::warn!(%error, number, "cannot read a chunk; snapshot transfer aborted");
                 None
             }
             None => {
@@ -55,7 +55,7 @@ pub(super) fn parts(
     stream::once(std::future::ready(opening)).chain(chunks)
 }
 
-/// A snapshot that came in whole. No other one takes its place before this is dropped.
+/// A completely received snapshot. No other download starts until this is dropped.
 pub(crate) struct Received {
     pub(crate) vote: Vote,
     pub(crate) image: Image,
@@ -64,16 +64,16 @@ pub(crate) struct Received {
 }
 
 impl Received {
-    /// It is installed, or not wanted.
+    /// Deletes the download, after it was installed or is no longer needed.
     pub(crate) fn forget(self) {
         drop(self.image);
         if let Err(error) = self.partial.forget() {
-            tracing::warn!(%error, "a snapshot that came in was not removed");
+            tracing::warn!(%error, "cannot remove the downloaded snapshot");
         }
     }
 }
 
-/// Takes a snapshot in and checks all of it before anything is replaced.
+/// Receives a snapshot and verifies all of it, without installing it.
 pub(super) async fn receive(
     partial: &Arc<Partial>,
     mut parts: Streaming<wire::SnapshotPart>,
@@ -99,7 +99,7 @@ pub(super) async fn receive(
     Ok(Received { vote, image, partial, _turn: turn })
 }
 
-/// Where a peer that has so much of a snapshot wants it to go on.
+/// Returns the chunk at which to resume, or 0 if the peer's chunks are from another snapshot.
 pub(super) fn first_chunk(image: &Image, reached: &wire::SnapshotReached) -> u64 {
     let is_of_it = reached.chunks <= image.head.chunks
         && image

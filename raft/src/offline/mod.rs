@@ -1,6 +1,10 @@
-//! A work directory that no master has open: what its log and its snapshot hold, and the state
-//! that follows from them. Must not know the machine's state, nor write anything.
-//! Next: `offline/salvage.rs`, `recover.rs`.
+//! Tools for the work directory of a stopped master. This file opens the log and the snapshot,
+//! lists entries and replays them into a state. Opening replays the journal into the database, as a
+//! start does, but changes no entry.
+//!
+//! - `salvage.rs`: reads a corrupt log up to the damage
+//! - `recover.rs`: turns the directory into a one-node cluster after a lost majority
+//! - `restore.rs`: creates a work directory from a backup
 
 pub(crate) mod recover;
 pub(crate) mod restore;
@@ -34,14 +38,14 @@ use crate::snapshot::store::{Coverage, SnapshotStore};
 
 pub use salvage::{Salvage, salvage};
 
-/// Whether a master has written anything into a work directory.
+/// Returns whether a work directory contains a log.
 #[must_use]
 pub fn is_initialised(work_dir: &Path) -> bool {
     let disk = Environment::os().disk;
     disk.holds_data(&Files::of(work_dir).log).unwrap_or(false)
 }
 
-/// The directory, locked against a master that would start on it.
+/// An opened work directory, locked so that no master can start on it.
 pub struct Offline<M: Machine> {
     pub(crate) work_dir: PathBuf,
     pub(crate) files: Files,
@@ -54,73 +58,73 @@ pub struct Offline<M: Machine> {
     last: Option<LogId>,
 }
 
-/// Whose directory it is, and how far it reaches.
+/// A summary of a work directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
-    /// Its owner.
+    /// The master that owns the directory.
     pub id: MasterId,
-    /// The cluster's id, once its owner knew it.
+    /// The cluster id, if it is stored.
     pub cluster_id: Option<String>,
-    /// The newest term that it knows.
+    /// The newest known term.
     pub term: Term,
-    /// For whom it voted in that term, and whether that one was elected.
+    /// The candidate voted for in that term, and whether it was elected.
     pub voted_for: Option<(MasterId, bool)>,
-    /// The first entry that its log holds.
+    /// The first index that was not purged.
     pub first: LogIndex,
-    /// The last entry, and its term; none while nothing was written.
+    /// Index and term of the last entry, if any.
     pub last: Option<(LogIndex, Term)>,
-    /// The last entry that it knew to be committed: later ones may be, too.
+    /// The last entry known to be committed. Later ones may be committed too.
     pub committed: Option<LogIndex>,
-    /// The last entry that its snapshot contains.
+    /// The last entry that the snapshot covers.
     pub snapshot: Option<LogIndex>,
-    /// The members by the newest membership that it has, committed or not.
+    /// The members in the newest membership, committed or not.
     pub members: Vec<(MasterId, Role, String)>,
 }
 
 /// One entry of the log.
 #[derive(Debug, Clone)]
 pub struct LogEntry<C> {
-    /// Its place.
+    /// The entry's log index.
     pub index: LogIndex,
     /// The term in which it was proposed.
     pub term: Term,
-    /// Bytes of what it holds.
+    /// Size of the payload in bytes.
     pub bytes: usize,
-    /// What it holds.
+    /// The decoded payload.
     pub content: Content<C>,
 }
 
-/// What an entry holds.
+/// The payload of a log entry.
 #[derive(Debug, Clone)]
 pub enum Content<C> {
-    /// The beginning of a term.
+    /// The blank entry that starts a term.
     Blank,
-    /// Who takes part from here on.
+    /// A new membership.
     Membership(Vec<(MasterId, Role, String)>),
-    /// Commands.
+    /// A batch of commands.
     Batch(Batch<C>),
-    /// Commands that this program cannot read.
+    /// A batch that this build cannot decode.
     Unreadable {
-        /// Why.
+        /// The decoding error.
         reason: String,
     },
 }
 
-/// An entry that keeps the state from going on.
+/// An entry that cannot be applied.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("entry {index} cannot be applied: {reason}")]
 pub struct Unappliable {
-    /// Its place.
+    /// The entry's log index.
     pub index: LogIndex,
-    /// What is wrong with it.
+    /// Description of the problem.
     pub reason: String,
 }
 
 impl<M: Machine> Offline<M> {
-    /// Opens and checks both files.
+    /// Opens and checks the log and the snapshot.
     ///
     /// # Errors
-    /// [`StartError`], each one line for the operator; `InUse` while a master runs there.
+    /// See [`StartError`]. Returns `InUse` while a master runs in the directory.
     pub async fn open(work_dir: &Path) -> Result<Self, StartError> {
         let (environment, files) = (Environment::os(), Files::of(work_dir));
         if !is_initialised(work_dir) {
@@ -129,7 +133,7 @@ impl<M: Machine> Offline<M> {
         let mut log = LogStore::<M>::open(&environment, &files.log, &Limits::default())?;
         let opened = Self::open_rest(&mut log, &environment, work_dir).await;
         if opened.is_err() {
-            // What matters is the refusal.
+            // The error from opening matters more than one from closing.
             drop(log.close().await);
         }
         opened
@@ -164,7 +168,7 @@ impl<M: Machine> Offline<M> {
         })
     }
 
-    /// Whose directory it is, and how far it reaches.
+    /// Returns a summary of the directory.
     #[must_use]
     pub fn facts(&self) -> Facts {
         let index = |id: Option<LogId>| id.map(|id| LogIndex(id.index));
@@ -183,31 +187,31 @@ impl<M: Machine> Offline<M> {
         }
     }
 
-    /// The newest term that it knows.
+    /// Returns the newest known term.
     pub(crate) fn term(&self) -> Term {
         let voted = self.vote.map(|vote| Term(vote.leader_id().term()));
         voted.max(self.last.as_ref().map(term_of)).unwrap_or_default()
     }
 
-    /// The last entry.
+    /// Returns the id of the last entry.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.last
     }
 
-    /// The newest membership, committed or not.
+    /// Returns the newest membership, committed or not.
     pub(crate) fn membership(&self) -> Option<Membership> {
         self.log.membership().or_else(|| self.snapshots.membership())
     }
 
-    /// What was applied so far.
+    /// Returns the position replayed so far.
     pub(crate) fn covers(&self) -> Coverage {
         self.state.covers()
     }
 
-    /// The entries from `from` to `to` that the log holds.
+    /// Returns the retained entries from `from` to `to`, inclusive.
     ///
     /// # Errors
-    /// When the log cannot be read.
+    /// Fails if the log cannot be read.
     pub async fn entries(
         &self,
         from: LogIndex,
@@ -221,11 +225,11 @@ impl<M: Machine> Offline<M> {
         entries.map_err(|source| StartError::Io { path: self.files.log.clone(), source })
     }
 
-    /// Applies the entries after the snapshot, up to `to`. Those in `skip` leave no trace in the
-    /// state; they are returned.
+    /// Applies the entries after the snapshot, up to `to`. Batches in `skip` are not applied, and
+    /// are returned.
     ///
     /// # Errors
-    /// The first entry that cannot be applied, and is not skipped.
+    /// Fails at the first entry that cannot be applied and is not skipped.
     pub async fn replay(
         &self,
         to: LogIndex,
@@ -250,23 +254,23 @@ impl<M: Machine> Offline<M> {
         Ok(skipped)
     }
 
-    /// Looks at the state as it was replayed.
+    /// Runs a function on the replayed state and its index.
     pub fn read<T>(&self, look: impl FnOnce(LogIndex, &M) -> T) -> T {
         let last = self.covers().last.map_or(0, |last| last.index);
         self.state.read(|machine| look(LogIndex(last), machine))
     }
 
-    /// Closes both files, as they were.
+    /// Closes the log and the snapshot.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// Any I/O error.
     pub async fn close(self) -> Result<(), StartError> {
         let closed = self.log.close().await.and_then(|()| self.snapshots.close());
         closed.map_err(|source| StartError::Io { path: self.work_dir, source })
     }
 }
 
-/// Why a log was not replayed.
+/// Failure to replay the log.
 #[derive(Debug, Error)]
 pub enum ReplayError {
     /// An entry cannot be applied.

@@ -1,8 +1,7 @@
-//! The way back after the loss of the majority: what one master has becomes the whole cluster,
-//! with this master as its only member. Everything in its log is kept, also entries that it did
-//! not know to be committed: some of them may have been acknowledged, and nobody is left who
-//! could say which. Whoever was a member before is of another lineage, and refused when it comes
-//! back. Must not know the machine's state. Next: `types.rs`.
+//! Recovers from the loss of the majority by making one master the cluster's only member. All
+//! entries in its log are kept, including those not known to be committed, since some of them may
+//! have been acknowledged. The cluster gets a new lineage, so former members are rejected if they
+//! return.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,15 +26,15 @@ use crate::membership::peers::Stores;
 use crate::offline::{Offline, is_initialised};
 use crate::snapshot::store::{Coverage, SnapshotStore};
 
-/// Stands in a directory from the first change of a recovery to its last.
+/// Name of the marker file that exists while a recovery is in progress.
 const MARK: &str = "recovery";
 
 impl<M: Machine> Offline<M> {
-    /// Makes this directory the only member of its cluster, with `state` in the place of what was
-    /// replayed. When it breaks off the directory starts no master until it was done again.
+    /// Makes this directory the only member of its cluster, with `state` replacing the replayed
+    /// state. If this is interrupted, no master starts on the directory until it is repeated.
     ///
     /// # Errors
-    /// [`StartError`], in one line.
+    /// See [`StartError`].
     pub async fn recover(self, state: &M::Frozen) -> Result<(), StartError> {
         let environment = Environment::os();
         let covers = self.sole_member()?;
@@ -63,7 +62,7 @@ impl<M: Machine> Offline<M> {
             .map_err(|source| StartError::Io { path: self.work_dir.clone(), source })
     }
 
-    /// The position of the replayed state with its owner as the only voter.
+    /// Returns the replayed position with a membership of this node alone.
     fn sole_member(&self) -> Result<Coverage, StartError> {
         let id = self.identity.node;
         let membership = self.membership();
@@ -78,11 +77,10 @@ impl<M: Machine> Offline<M> {
         Ok(Coverage { membership: StoredMembership::new(covers.last, membership), ..covers })
     }
 
-    /// Gives the directory a snapshot of the replayed position that holds another state. For tests
-    /// of what finds that.
+    /// Writes a snapshot of `state` at the replayed position. For tests of divergence detection.
     ///
     /// # Errors
-    /// [`StartError`], in one line.
+    /// See [`StartError`].
     #[doc(hidden)]
     pub async fn falsify(self, state: &M::Frozen) -> Result<(), StartError> {
         replace::<M>(&self.snapshots, self.covers(), state)
@@ -90,19 +88,19 @@ impl<M: Machine> Offline<M> {
         self.close().await
     }
 
-    /// Where the log ends, for those who replay all of it.
+    /// Returns the last log index.
     #[must_use]
     pub fn end(&self) -> LogIndex {
         LogIndex(self.last().map_or(0, |last| last.index))
     }
 }
 
-/// Gives up what stands behind damage in the journal of a directory, so that it can be recovered;
-/// says what the damage was, if there was any. From then on the directory starts no master until it
-/// is recovered: it has lost promises.
+/// Discards the journal from the first corruption on, so that the directory can be recovered.
+/// Returns a description of the corruption, if there was any. Acknowledged writes are then lost, so
+/// no master starts on the directory until it is recovered.
 ///
 /// # Errors
-/// [`StartError`], in one line; also for damage of another kind.
+/// See [`StartError`]. Other kinds of corruption are errors too.
 pub fn cut_journal(work_dir: &Path) -> Result<Option<String>, StartError> {
     if !is_initialised(work_dir) {
         return Err(StartError::Empty { dir: work_dir.to_owned() });
@@ -130,8 +128,8 @@ fn replace<M: Machine>(
     snapshots.replace(covers, M::chunks(state)).map(drop)
 }
 
-/// The log begins anew behind the snapshot. Its owner keeps all its votes, and is known by
-/// another number from now on, also to members of a program that knows no lineage.
+/// Restarts the log after the snapshot, in a higher term. The directory gets a new store id, so
+/// that even builds without lineage support treat it as a different member.
 async fn rewrite<M: Machine>(
     mut log: LogStore<M>,
     identity: wire::Identity,
@@ -158,7 +156,7 @@ fn write_mark(disk: &dyn Disk, mark: &Path) -> io::Result<()> {
     file.sync_data()
 }
 
-/// Refuses a directory whose recovery broke off.
+/// Fails if a recovery of the directory was interrupted.
 pub(crate) fn check(disk: &dyn Disk, work_dir: &Path) -> Result<(), StartError> {
     let mark = work_dir.join(MARK);
     match disk.holds_data(&mark) {

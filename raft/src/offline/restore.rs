@@ -1,7 +1,6 @@
-//! A backup becomes the work directory of a master that was never started: the way back after
-//! the loss of all masters, or to an earlier day. Every master of the new cluster is restored
-//! from the same file with the same members, and they elect a leader as after a restart. Must
-//! not know the machine's state. Next: `types.rs`.
+//! Creates a master's work directory from a backup, after the loss of all masters or to roll back.
+//! Every master of the new cluster is restored from the same file with the same members. They then
+//! elect a leader as after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -25,24 +24,24 @@ use crate::machine::Machine;
 use crate::snapshot::archive::Archive;
 use crate::snapshot::store::{Checksum, Coverage, SnapshotStore};
 
-/// Where a backup goes.
+/// The target of a restore.
 #[derive(Debug, Clone)]
 pub struct Restoration {
     /// The master that will own the directory.
     pub id: MasterId,
-    /// All masters of the new cluster and their peer addresses, this one among them.
+    /// All masters of the new cluster, including this one, with their peer addresses.
     pub peers: BTreeMap<MasterId, String>,
     /// An empty or missing directory.
     pub work_dir: PathBuf,
-    /// The id that the cluster has, if it has one.
+    /// The cluster id to store, if any.
     pub cluster_id: Option<String>,
 }
 
-/// Writes the directory: under another name until it is whole, so that a restore that broke off
-/// is not taken for one.
+/// Writes the work directory under a temporary name and renames it, so that an interrupted restore
+/// leaves no usable directory.
 ///
 /// # Errors
-/// [`StartError`], each one line for the operator.
+/// See [`StartError`].
 pub async fn restore<M: Machine>(archive: &Archive, into: Restoration) -> Result<(), StartError> {
     let work_dir = into.work_dir.clone();
     let io = |source| StartError::Io { path: work_dir.clone(), source };
@@ -97,7 +96,7 @@ async fn write<M: Machine>(archive: &Archive, into: Restoration) -> Result<(), S
     let mut log = LogStore::<M>::open(&environment, &files.log, &Limits::default())?;
     let written = async {
         if let Some(last) = last {
-            // Whoever is restored has voted in the term of its last entry: the next is a new one.
+            // Record a vote in the last entry's term, so that the next election starts a new term.
             let term = last.committed_leader_id().term;
             log.save_vote(&Vote::new(term, id.0)).await?;
             log.purge(last).await?;
@@ -122,8 +121,8 @@ async fn write<M: Machine>(archive: &Archive, into: Restoration) -> Result<(), S
     written.and(closed).map_err(io(&files.log))
 }
 
-/// The same for all masters that are restored together, and another one than before: those who
-/// were not are refused when they come back.
+/// Derives a new lineage that is equal on all masters restored together. Masters that were not
+/// restored are rejected if they return.
 fn lineage(archive: &Archive, peers: &BTreeMap<MasterId, String>) -> u64 {
     let mut hash = Sha256::new();
     hash.update(archive.head.checksum);
@@ -135,7 +134,7 @@ fn lineage(archive: &Archive, peers: &BTreeMap<MasterId, String>) -> u64 {
     u64::from_be_bytes(*number).max(1)
 }
 
-/// All given masters as voters, at the position of the backup.
+/// Returns a membership with all given masters as voters, at the backup's position.
 fn membership(
     archive: &Archive,
     peers: &BTreeMap<MasterId, String>,

@@ -1,5 +1,5 @@
-//! What can still be read of a log file that is damaged, for people who look for the damage.
-//! Works on a copy in memory, since opening a database may change it.
+//! Reads a corrupt log up to the damage, for diagnosis. Works on an in-memory copy, since opening a
+//! database may modify it.
 
 use std::fs;
 use std::path::Path;
@@ -24,19 +24,19 @@ use crate::log::rows;
 use crate::log::rows::LOG;
 use crate::membership::Role;
 
-/// What was read.
+/// The readable part of a corrupt log.
 #[derive(Debug)]
 pub struct Salvage<C> {
     /// Entries before the damage.
     pub entries: Vec<LogEntry<C>>,
-    /// Where and what the damage is, if it is in the entries.
+    /// Location and description of the damage, if it affects the entries.
     pub end: Option<String>,
 }
 
-/// Reads entries `from` to `to` of a damaged log, up to the damage.
+/// Reads entries `from` to `to` of a corrupt log, up to the damage.
 ///
 /// # Errors
-/// When nothing can be read at all.
+/// Fails if nothing can be read.
 pub fn salvage<C: DeserializeOwned>(
     work_dir: &Path,
     from: LogIndex,
@@ -85,7 +85,7 @@ pub fn salvage<C: DeserializeOwned>(
     Ok(salvage)
 }
 
-/// What the journal beside `path` holds goes into the copy as a start would do it.
+/// Replays the journal next to `path` into the copy, as a start would.
 fn bring_journal(copy: &Database, path: &Path) -> Result<(), StartError> {
     let Some(mark) = rows::mark(copy, path)? else { return Ok(()) };
     let disk = Environment::os().disk;

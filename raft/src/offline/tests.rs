@@ -1,4 +1,4 @@
-//! Logs that no master can go on with: where they end is said.
+//! Checks that the offline tools report where a broken log fails.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ use crate::log::rows::{IDENTITY_VERSION, LOG};
 use crate::log::store::LogStore;
 use crate::machine::{Batch, Chunk, CorruptSnapshot, Machine};
 
-/// Counts.
+/// A machine that counts commands.
 #[derive(Default)]
 struct Count(u64);
 
@@ -47,7 +47,7 @@ impl Machine for Count {
     }
 }
 
-/// A log of ten entries of one command each; the one at `bad` cannot be decoded.
+/// Writes a log of ten entries with one command each. The entry at `bad` cannot be decoded.
 async fn log(dir: &TempDir, bad: u64) {
     let mut log =
         LogStore::<Count>::open(&Environment::os(), &Files::of(dir.path()).log, &Limits::default())
@@ -106,5 +106,5 @@ async fn directory_of_nobody_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let opened = Offline::<Count>::open(dir.path()).await.map(drop);
     assert!(matches!(opened, Err(StartError::Empty { .. })), "{opened:?}");
-    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "nothing is made");
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "no file is created");
 }

@@ -1,10 +1,9 @@
-//! A snapshot as one file that leaves the cluster: a backup. It carries its own checksums, so
-//! that it can be verified where nobody runs. Must not know the machine's state. Next:
-//! `restore.rs`.
+//! The backup format: a snapshot as a single file with its own checksums, so that it can be
+//! verified offline.
 //!
-//! Layout: the line `holdfast snapshot 1`, then one `holdfast.raft.SnapshotHead`, as many
-//! `holdfast.raft.SnapshotChunk` as that says, and the SHA-256 of everything before, each after
-//! its length in bytes (4, big endian).
+//! Layout: the line `holdfast snapshot 1`, one `holdfast.raft.SnapshotHead`, the number of
+//! `holdfast.raft.SnapshotChunk` messages that it states, and the SHA-256 of all preceding bytes.
+//! Each part after the first line is prefixed with its length (4 bytes, big endian).
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -24,7 +23,7 @@ use crate::snapshot::store::{BadChunks, Head, Serving, SnapshotStore, Verifier};
 
 /// First bytes of the file.
 const MAGIC: &[u8] = b"holdfast snapshot 1\n";
-/// Longest message in it: a chunk is at most 1 MiB, beside its number and checksum.
+/// Maximum size of a part: a chunk of 1 MiB plus its number and checksum, with a margin.
 const MESSAGE_BYTES_MAX: u32 = 2 << 20;
 
 /// A verified backup, in memory.
@@ -34,42 +33,42 @@ pub struct Archive {
     pub(crate) chunks: Vec<Chunk>,
 }
 
-/// Why bytes are no backup.
+/// Failure to read a backup.
 #[derive(Debug, Error)]
 pub enum BadArchive {
-    /// It begins otherwise.
-    #[error("it is no snapshot of a cluster")]
+    /// The file does not start with the magic line.
+    #[error("it is not a Holdfast snapshot")]
     Magic,
-    /// It ends too early.
-    #[error("it ends in the middle, with {chunks} of {expected} chunks")]
+    /// The file is truncated.
+    #[error("it is truncated after {chunks} of {expected} chunks")]
     Truncated {
-        /// Whole chunks that are there.
+        /// Number of complete chunks.
         chunks: u64,
-        /// How many there should be.
+        /// Number of chunks that the header states.
         expected: u64,
     },
-    /// A part of it is not what it was.
+    /// The file is corrupt.
     #[error("it is damaged: {reason}")]
     Damaged {
-        /// What does not fit.
+        /// Description of the problem.
         reason: String,
     },
-    /// Written by a newer program.
+    /// The file was written by a newer build.
     #[error("{reason}")]
     Version {
-        /// Which version would read it.
+        /// A message with the required version.
         reason: String,
     },
-    /// It cannot be read.
+    /// An I/O error occurred.
     #[error("it cannot be read")]
     Io(#[source] io::Error),
 }
 
 impl Archive {
-    /// Reads a backup and checks every part of it.
+    /// Reads a backup and verifies all its checksums.
     ///
     /// # Errors
-    /// [`BadArchive`].
+    /// See [`ArchiveError`].
     pub fn read(from: impl Read) -> Result<Self, BadArchive> {
         let mut from = Hashed { from, hash: Sha256::new() };
         let mut magic = [0; MAGIC.len()];
@@ -98,58 +97,58 @@ impl Archive {
         let whole = from.hash.clone().finalize();
         let truncated = BadArchive::Truncated { chunks: head.chunks, expected: head.chunks };
         if message(&mut from)?.ok_or(truncated)?.as_slice() != whole.as_slice() {
-            let reason = "its checksum is another one".to_owned();
+            let reason = "the file's checksum does not match".to_owned();
             return Err(BadArchive::Damaged { reason });
         }
         if filled(&mut from, &mut [0])? {
-            let reason = "something stands behind its end".to_owned();
+            let reason = "unexpected data after the checksum".to_owned();
             return Err(BadArchive::Damaged { reason });
         }
         Ok(Self { head, chunks })
     }
 
-    /// The last entry that it contains.
+    /// Returns the index of the last entry that the backup covers.
     #[must_use]
     pub fn index(&self) -> LogIndex {
         LogIndex(self.head.covers.last.map_or(0, |last| last.index))
     }
 
-    /// The term of that entry.
+    /// Returns the term of the last entry that the backup covers.
     #[must_use]
     pub fn term(&self) -> Term {
         Term(self.head.covers.last.map_or(0, |last| last.committed_leader_id().term))
     }
 
-    /// Who took part when it was made, with peer addresses.
+    /// Returns the members at the time of the backup, with their peer addresses.
     #[must_use]
     pub fn members(&self) -> Vec<(MasterId, String)> {
         let membership = self.head.covers.membership.membership();
         membership.nodes().map(|(id, peer)| (MasterId(*id), peer.addr.clone())).collect()
     }
 
-    /// Size of the state, in bytes.
+    /// Returns the size of the serialized state in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.chunks.iter().map(|chunk| chunk.0.len() as u64).sum()
     }
 
-    /// Builds the machine of it.
+    /// Deserializes the state.
     ///
     /// # Errors
-    /// When the chunks are intact and are not this program's.
+    /// Fails if this build cannot decode the chunks.
     pub fn thaw<M: Machine>(&self) -> Result<M, BadArchive> {
         M::thaw(self.chunks.iter().cloned())
             .map_err(|error| BadArchive::Damaged { reason: error.to_string() })
     }
 
-    /// The same position with another state, for a restore that has to mark it.
+    /// Replaces the state and keeps the position, for a restore that modifies the state.
     #[must_use]
     pub fn with_state<M: Machine>(self, frozen: &M::Frozen) -> Self {
         Self { head: self.head, chunks: M::chunks(frozen).collect() }
     }
 }
 
-/// Remembers what was read.
+/// A reader that hashes the bytes it reads.
 struct Hashed<R> {
     from: R,
     hash: Sha256,
@@ -174,7 +173,7 @@ fn undecodable(error: Undecodable) -> BadArchive {
     }
 }
 
-/// The next part; none at the end, or where the file was cut off.
+/// Reads the next length-prefixed part. Returns `None` at the end of the file, even within a part.
 fn message(from: &mut impl Read) -> Result<Option<Vec<u8>>, BadArchive> {
     let mut length = [0; 4];
     if !filled(from, &mut length)? {
@@ -182,7 +181,7 @@ fn message(from: &mut impl Read) -> Result<Option<Vec<u8>>, BadArchive> {
     }
     let length = u32::from_be_bytes(length);
     if length > MESSAGE_BYTES_MAX {
-        let reason = format!("a part of {length} bytes, at most {MESSAGE_BYTES_MAX} are right");
+        let reason = format!("a part has {length} bytes; the limit is {MESSAGE_BYTES_MAX}");
         return Err(BadArchive::Damaged { reason });
     }
     let mut bytes = vec![0; length as usize];
@@ -197,7 +196,7 @@ fn filled(from: &mut impl Read, bytes: &mut [u8]) -> Result<bool, BadArchive> {
     }
 }
 
-/// A backup on its way out, part by part. While it lives, its snapshot stays in its place.
+/// An iterator over the parts of a backup. The snapshot is not replaced while it exists.
 pub struct Export {
     head: Head,
     store: Arc<SnapshotStore>,
@@ -215,13 +214,13 @@ enum Part {
 }
 
 impl Export {
-    /// The last entry that it contains.
+    /// Returns the index of the last entry that the backup covers.
     #[must_use]
     pub fn index(&self) -> LogIndex {
         LogIndex(self.head.covers.last.map_or(0, |last| last.index))
     }
 
-    /// Where the part after chunk `number - 1` begins.
+    /// Returns chunk `number`, or the checksum if there are no more chunks.
     fn chunk_or_end(&self, number: u64) -> Part {
         if number < self.head.chunks { Part::Chunk(number) } else { Part::Checksum }
     }
@@ -269,10 +268,10 @@ fn put(bytes: &mut BytesMut, part: &[u8]) {
 }
 
 impl<M: Machine> Node<M> {
-    /// Builds a snapshot of everything applied here by now, and gives it out as a backup.
+    /// Builds a snapshot of everything applied locally and returns it as a backup.
     ///
     /// # Errors
-    /// `Stopped`.
+    /// `Stopped`, or `NotLeader` in quarantine.
     pub async fn export(&self) -> Result<Export, ProposeError> {
         let store = &self.inner.snapshots;
         self.snapshot().await?;

@@ -1,4 +1,4 @@
-//! A snapshot of everything applied by now. Next: `archive.rs`.
+//! Builds a snapshot on demand.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::apply::state_machine::StateMachine;
 use crate::error::ProposeError;
 use crate::machine::Machine;
 
-/// Builds one and waits until it is durable.
+/// Triggers a snapshot of everything applied so far and waits until it is durable.
 pub(crate) async fn build<M: Machine>(
     raft: &Raft<M>,
     state: &StateMachine<M>,
@@ -20,7 +20,7 @@ pub(crate) async fn build<M: Machine>(
     let mut metrics = raft.metrics();
     let mut asked_at = None;
     loop {
-        // There is no state worth an image until it is rebuilt.
+        // A quarantined state must not be snapshotted.
         if state.quarantine().is_on() {
             return Err(ProposeError::NotLeader { leader: None });
         }
@@ -28,12 +28,13 @@ pub(crate) async fn build<M: Machine>(
         if reached >= wanted {
             return Ok(LogIndex(reached.map_or(0, |id| id.index)));
         }
-        // A build that was under way when this was called may end short of what is wanted.
+        // A build that was already running may end before the wanted index, so trigger again.
         if asked_at != Some(reached) {
             asked_at = Some(reached);
             raft.trigger().snapshot().await.map_err(|_| ProposeError::Stopped)?;
         }
-        // A build that is put off, because a peer reads the last one, is not told.
+        // There is no notification if a build is declined during a transfer, so retry after a
+        // timeout.
         match tokio::time::timeout(heartbeat, metrics.changed()).await {
             Ok(changed) => changed.map_err(|_| ProposeError::Stopped)?,
             Err(_) => asked_at = None,

@@ -1,11 +1,10 @@
-//! A snapshot that is coming in, on disk as far as it came: a cut connection, or the end of
-//! either process, costs what was on its way and no more. Each chunk is checked when it comes and
-//! again when it is found after a restart; another snapshot begins anew. Must not know who sends
-//! it. Next: `archive.rs`.
+//! Stores a snapshot on disk while it is downloaded, so that the transfer can resume after a
+//! disconnect or a restart of either side. Each chunk is verified on arrival and again after a
+//! restart. A different snapshot restarts the download.
 //!
-//! Layout of the file: the line `holdfast partial 1`, then one `holdfast.raft.SnapshotHead`, then
-//! `holdfast.raft.SnapshotChunk`s in order, each after its length in bytes (4, big endian). What
-//! stands behind the last whole chunk was cut off and is written over.
+//! File layout: the line `holdfast partial 1`, one `holdfast.raft.SnapshotHead`, then
+//! `holdfast.raft.SnapshotChunk` messages in order, each prefixed with its length (4 bytes, big
+//! endian). Bytes after the last valid chunk are overwritten.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,17 +24,17 @@ use crate::snapshot::store::{BadChunks, Checksum, Head, Verifier};
 /// Name of the file in the work directory.
 const FILE: &str = "raft-snapshot.partial";
 const MAGIC: &[u8] = b"holdfast partial 1\n";
-/// Longest part: a chunk is at most 1 MiB, beside its number and checksum.
+/// Maximum size of a part: a chunk of 1 MiB plus its number and checksum, with a margin.
 const PART_BYTES_MAX: u64 = 2 << 20;
-/// Bytes after which what came is made durable.
+/// Bytes between two fsyncs.
 const SYNC_BYTES: u64 = 16 << 20;
 
-/// The snapshot that is coming in, if one is.
+/// The snapshot download in progress, if any.
 pub(crate) struct Partial {
     path: PathBuf,
     disk: Arc<dyn Disk>,
     open: Mutex<Option<Incoming>>,
-    /// One transfer at a time.
+    /// Allows one transfer at a time.
     receiving: Arc<tokio::sync::Mutex<()>>,
     received: AtomicU64,
     resumed: AtomicU64,
@@ -45,17 +44,17 @@ struct Incoming {
     file: Box<dyn File>,
     head: Head,
     verifier: Verifier,
-    /// Where the data of each chunk stands, and how long its part is.
+    /// Offset and length of each encoded chunk.
     chunks: Vec<(u64, usize)>,
     end: u64,
     unsynced: u64,
 }
 
-/// How far a snapshot came.
+/// The progress of a download.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Reached {
     pub(crate) chunks: u64,
-    /// Over the checksums of these chunks.
+    /// SHA-256 over the checksums of the received chunks.
     pub(crate) checksum: Checksum,
 }
 
@@ -71,12 +70,12 @@ impl Partial {
         }
     }
 
-    /// Waits until no other transfer is under way, and keeps others away.
+    /// Waits for exclusive use of the download.
     pub(crate) async fn turn(&self) -> OwnedMutexGuard<()> {
         self.receiving.clone().lock_owned().await
     }
 
-    /// Drops what is there of a snapshot that is no newer than the own.
+    /// Discards the download unless it is newer than `newest`, the stored snapshot.
     pub(crate) fn tidy(&self, newest: Option<LogId>) -> io::Result<()> {
         match self.found()? {
             Some((head, _)) if head.covers.last > newest => Ok(()),
@@ -84,19 +83,19 @@ impl Partial {
         }
     }
 
-    /// Chunks that came in since the start, and chunks that needed not come again.
+    /// Returns the chunks received since startup, and the chunks skipped by resuming.
     pub(crate) fn counts(&self) -> (u64, u64) {
         (self.received.load(Ordering::Relaxed), self.resumed.load(Ordering::Relaxed))
     }
 
-    /// What is there of any snapshot.
+    /// Returns the header and progress of the current download, if any.
     pub(crate) fn found(&self) -> io::Result<Option<(Head, Reached)>> {
         let mut open = self.open.lock();
         self.load(&mut open)?;
         Ok(open.as_ref().map(|incoming| (incoming.head.clone(), incoming.reached())))
     }
 
-    /// How far this snapshot came.
+    /// Returns the progress of this snapshot, which is zero if another one is being downloaded.
     pub(crate) fn reached(&self, head: &Head) -> io::Result<Reached> {
         let found = self.found()?.filter(|(found, _)| found == head);
         Ok(found.map(|(_, reached)| reached).unwrap_or_default())
@@ -117,8 +116,8 @@ impl Partial {
         })
     }
 
-    /// Takes a snapshot in from chunk `from` on. It must have come as far as that; what came
-    /// further, or of another snapshot, is forgotten.
+    /// Starts or resumes a download at chunk `from`. 0 discards any previous data; any other value
+    /// must equal the number of chunks received of this snapshot.
     pub(crate) fn begin(&self, head: &Head, from: u64) -> io::Result<()> {
         let mut open = self.open.lock();
         self.load(&mut open)?;
@@ -132,7 +131,7 @@ impl Partial {
             let text = format!("{reached} chunks are there, not {from}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
-        // The lock goes with the file.
+        // Reuse the open file, which holds the lock.
         let file = match open.take() {
             Some(incoming) => incoming.file,
             None => self.file()?,
@@ -145,7 +144,7 @@ impl Partial {
         Ok(())
     }
 
-    /// The next chunk.
+    /// Verifies and appends the next chunk.
     pub(crate) fn add(&self, chunk: &wire::SnapshotChunk) -> io::Result<()> {
         let mut open = self.open.lock();
         let incoming = open.as_mut().ok_or(io::ErrorKind::NotFound)?;
@@ -162,8 +161,7 @@ impl Partial {
         Ok(())
     }
 
-    /// Checks that all of the snapshot is there. What is not the one that its head announces is
-    /// forgotten.
+    /// Checks that the snapshot is complete. Discards it if it does not match its header.
     pub(crate) fn finish(&self) -> io::Result<Head> {
         let checked = {
             let open = self.open.lock();
@@ -173,7 +171,7 @@ impl Partial {
         };
         match checked {
             Ok(head) => Ok(head),
-            // More may come.
+            // Keep an incomplete download for a resume.
             Err(error @ BadChunks::Count { .. }) => Err(invalid(error)),
             Err(error) => {
                 self.forget()?;
@@ -182,7 +180,7 @@ impl Partial {
         }
     }
 
-    /// One chunk of this snapshot.
+    /// Reads and verifies one chunk of this snapshot.
     pub(crate) fn chunk(&self, head: &Head, number: u64) -> io::Result<Bytes> {
         let open = self.open.lock();
         let incoming = open.as_ref().filter(|incoming| incoming.head == *head);
@@ -198,7 +196,7 @@ impl Partial {
         }
     }
 
-    /// Nobody needs it any more.
+    /// Deletes the download.
     pub(crate) fn forget(&self) -> io::Result<()> {
         drop(self.open.lock().take());
         match self.disk.holds_data(&self.path)? {
@@ -222,7 +220,7 @@ impl Incoming {
         self.verifier.add(chunk.number, &chunk.data, &chunk.checksum)
     }
 
-    /// A part of so many bytes stands at the end.
+    /// Records that a chunk of `bytes`, including its length prefix, was appended.
     fn note(&mut self, bytes: usize) {
         self.chunks.push((self.end + 4, bytes - 4));
         self.end += bytes as u64;
@@ -239,7 +237,7 @@ fn put(bytes: &mut Vec<u8>, part: &[u8]) {
     bytes.extend_from_slice(part);
 }
 
-/// Everything whole that a file holds; nothing if it does not even hold a head.
+/// Loads the valid chunks of a download file. Returns `None` if it has no valid header.
 fn read(file: Box<dyn File>) -> io::Result<Option<Incoming>> {
     let length = file.len()?;
     let mut magic = [0; MAGIC.len()];
@@ -265,7 +263,7 @@ fn read(file: Box<dyn File>) -> io::Result<Option<Incoming>> {
     Ok(Some(incoming))
 }
 
-/// The part that stands at an offset, if all of it is there.
+/// Reads the length-prefixed part at offset `at`, if it is complete.
 fn part(file: &dyn File, at: u64, length: u64) -> io::Result<Option<Vec<u8>>> {
     if at + 4 > length {
         return Ok(None);
@@ -320,7 +318,7 @@ mod tests {
         }
         assert!(partial.finish().is_err());
         drop(partial);
-        // The end of the sixth did not reach the disk.
+        // Simulate a torn write of the sixth chunk.
         let bytes = std::fs::read(&path).unwrap();
         std::fs::write(&path, &bytes[..bytes.len() - 10]).unwrap();
 
@@ -367,7 +365,7 @@ mod tests {
             std::fs::write(&path, &flipped).unwrap();
             let partial = open(dir.path());
             let chunks = partial.reached(&head(&other)).unwrap().chunks;
-            assert!(chunks < 3, "byte {place} flipped unseen");
+            assert!(chunks < 3, "byte {place} was flipped but not detected");
         }
     }
 }

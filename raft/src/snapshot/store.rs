@@ -1,10 +1,9 @@
-//! The snapshot's own file: chunk rows with checksums, replaced as a whole in one durable
-//! transaction, before the log that they cover is purged. Must not know the machine's state.
-//! Next: `state_machine.rs`.
+//! The snapshot database. A snapshot is replaced in one durable transaction, before the log entries
+//! that it covers are purged.
 //!
-//! Layout of the file: table `snapshot_head` holds one `holdfast.raft.SnapshotHead` under the key
-//! `head`; table `snapshot_chunks` maps a chunk's number (u64, from 0) to its SHA-256 (32 bytes)
-//! followed by its bytes.
+//! Table `snapshot_head` holds one `holdfast.raft.SnapshotHead` under the key `head`. Table
+//! `snapshot_chunks` maps a chunk's number (u64, from 0) to its SHA-256 (32 bytes) followed by its
+//! data.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,24 +35,24 @@ const CHUNKS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("snapshot_c
 const HEAD_KEY: &str = "head";
 const HEAD_VERSION: u32 = 1;
 const CHECKSUM_BYTES: usize = 32;
-/// How long a snapshot stays in its place for a peer whose transfer broke off.
+/// How long a snapshot is retained so that an interrupted transfer can resume.
 const RESUME_PATIENCE: Duration = Duration::from_secs(10);
 
-/// SHA-256.
+/// A SHA-256 hash.
 pub(crate) type Checksum = [u8; CHECKSUM_BYTES];
 
-/// What a snapshot covers and how to check it.
+/// A snapshot's log position, size and checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) covers: Coverage,
     pub(crate) chunks: u64,
-    /// Over the checksums of all chunks.
+    /// SHA-256 over the checksums of all chunks.
     pub(crate) checksum: Checksum,
-    /// Bytes of all chunks; 0 in a head of before these were counted.
+    /// Total size of the chunks in bytes; 0 in headers written by older builds.
     pub(crate) length: u64,
 }
 
-/// The replicated position that a snapshot stands for.
+/// The log position that a state or snapshot covers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Coverage {
     pub(crate) last: Option<LogId>,
@@ -102,7 +101,7 @@ pub(crate) fn checksum(bytes: &[u8]) -> Checksum {
     Sha256::digest(bytes).into()
 }
 
-/// Why chunks are not the snapshot that their head announces.
+/// A mismatch between chunks and their header.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum BadChunks {
     #[error("chunk {0} differs from its checksum")]
@@ -115,7 +114,7 @@ pub(crate) enum BadChunks {
     Whole,
 }
 
-/// Checks chunks one by one, and the whole at the end.
+/// Verifies each chunk as it is added, and the overall checksum at the end.
 #[derive(Default, Clone)]
 pub(crate) struct Verifier {
     whole: Sha256,
@@ -140,7 +139,7 @@ impl Verifier {
         Ok(())
     }
 
-    /// Over the checksums of the chunks so far.
+    /// Returns the SHA-256 over the checksums of the chunks added so far.
     pub(crate) fn so_far(&self) -> Checksum {
         self.whole.clone().finalize().into()
     }
@@ -154,7 +153,7 @@ impl Verifier {
     }
 }
 
-/// A snapshot on its way: rows of the file, or what a peer sent and was checked.
+/// A handle to a snapshot, either in the store or in a verified download.
 #[derive(Clone)]
 pub(crate) struct Image {
     pub(crate) head: Head,
@@ -167,28 +166,28 @@ pub(crate) enum Source {
     Received(Arc<Partial>),
 }
 
-/// The file with the newest snapshot.
+/// The database that holds the newest snapshot.
 pub(crate) struct SnapshotStore {
     path: PathBuf,
     /// `None` once closed.
     database: RwLock<Option<Database>>,
     head: RwLock<Option<Head>>,
-    /// Transfers to peers that read from the file.
+    /// Number of active leases.
     served: AtomicUsize,
-    /// The snapshot of which a transfer broke off, and how long it may be resumed. Counted from the
-    /// first break: a peer that never comes back holds nothing up for ever.
+    /// The snapshot of an interrupted transfer and the deadline for resuming it. The deadline runs
+    /// from the first interruption, so that a failing peer cannot block snapshots forever.
     held: Mutex<Option<(Checksum, Instant)>>,
 }
 
-/// A transfer that reads from the file. While one lives, no new snapshot is built.
+/// A lease held by a transfer or a backup. No new snapshot is built while one exists.
 pub(crate) struct Serving {
     store: Arc<SnapshotStore>,
-    /// Whether somebody waits for the rest of it.
+    /// Whether the transfer has started but not finished.
     is_owed: bool,
 }
 
 impl Serving {
-    /// Whether a part of it was sent, and another part was not.
+    /// Sets whether the transfer has started but not finished.
     pub(crate) fn owe(&mut self, is_owed: bool) {
         self.is_owed = is_owed;
     }
@@ -204,7 +203,7 @@ impl Drop for Serving {
 }
 
 impl SnapshotStore {
-    /// Opens the file and reads its head.
+    /// Opens the database and reads the snapshot's header.
     pub(crate) fn open(environment: &Environment, path: &Path) -> Result<Self, StartError> {
         let database = database::open(environment.disk.as_ref(), path)?;
         let head = stored_head(&database).map_err(|error| match error.kind() {
@@ -220,9 +219,9 @@ impl SnapshotStore {
         })
     }
 
-    /// Keeps the snapshot in its place while a peer reads it. Another one would end the transfer,
-    /// and let the log be purged that the peer needs after it: a peer that is slower than the
-    /// snapshots come would never catch up.
+    /// Pins the snapshot while a peer reads it. A new snapshot would abort the transfer and allow
+    /// purging the entries that the peer needs next, so a peer slower than the snapshot rate would
+    /// never catch up.
     pub(crate) fn serve(self: &Arc<Self>) -> Serving {
         self.served.fetch_add(1, Ordering::AcqRel);
         Serving { store: self.clone(), is_owed: false }
@@ -249,24 +248,24 @@ impl SnapshotStore {
         self.head.read().clone()
     }
 
-    /// Bytes of the snapshot; 0 without one.
+    /// Returns the snapshot's size in bytes, or 0 without one.
     pub(crate) fn length(&self) -> u64 {
         self.head.read().as_ref().map_or(0, |head| head.length)
     }
 
-    /// Last entry that the snapshot contains.
+    /// Returns the last entry that the snapshot covers.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.head.read().as_ref().and_then(|head| head.covers.last)
     }
 
-    /// The membership at the last entry that the snapshot contains.
+    /// Returns the membership as of the snapshot.
     pub(crate) fn membership(&self) -> Option<Membership> {
         let head = self.head.read();
         head.as_ref().map(|head| head.covers.membership.membership().clone())
     }
 
-    /// Replaces the snapshot. When this returns the new one is durable; when it fails the old
-    /// one is still there, but the file must not be written again.
+    /// Replaces the snapshot durably. On failure the old one remains, but the file must not be
+    /// written again.
     pub(crate) fn replace(
         &self,
         covers: Coverage,
@@ -302,14 +301,13 @@ impl SnapshotStore {
         Ok(head)
     }
 
-    /// One checked chunk of the snapshot with this head; `NotFound` when another snapshot has
-    /// taken its place. Each call is its own short read, because a long one would keep the file
-    /// from reusing its pages.
+    /// Reads and verifies one chunk. Returns `NotFound` if the snapshot was replaced. Each call
+    /// uses its own short transaction, because a long one would prevent page reuse.
     pub(crate) fn chunk(&self, head: &Head, number: u64) -> io::Result<Bytes> {
         let guard = self.database.read();
         let database = guard.as_ref().ok_or_else(closed)?;
         if stored_head(database)?.as_ref() != Some(head) {
-            return Err(io::Error::new(io::ErrorKind::NotFound, "a newer snapshot took its place"));
+            return Err(io::Error::new(io::ErrorKind::NotFound, "the snapshot has been replaced"));
         }
         let transaction = database.begin_read().map_err(io_error)?;
         let rows = transaction.open_table(CHUNKS).map_err(io_error)?;
@@ -346,8 +344,8 @@ fn stored_head(database: &Database) -> io::Result<Option<Head>> {
 }
 
 impl Image {
-    /// Keeps what is read from in its place, as long as the result lives; and a while longer, if
-    /// the peer did not get all of it.
+    /// Pins a stored snapshot while the lease exists, and a while longer if the transfer is
+    /// interrupted.
     pub(crate) fn serve(&self) -> Option<Serving> {
         match &self.source {
             Source::Stored(store) => Some(store.serve()),
@@ -355,7 +353,7 @@ impl Image {
         }
     }
 
-    /// The chunk with this number.
+    /// Reads the chunk with this number.
     pub(crate) fn chunk(&self, number: u64) -> io::Result<Bytes> {
         match &self.source {
             Source::Stored(store) => store.chunk(&self.head, number),
@@ -363,7 +361,7 @@ impl Image {
         }
     }
 
-    /// Over the checksums of the first chunks.
+    /// Returns the SHA-256 over the checksums of the first `chunks` chunks.
     pub(crate) fn checksum_of(&self, chunks: u64) -> io::Result<Checksum> {
         let mut verifier = Verifier::default();
         for number in 0..chunks.min(self.head.chunks) {
@@ -372,7 +370,7 @@ impl Image {
         Ok(verifier.so_far())
     }
 
-    /// All chunks in order, read one by one.
+    /// Reads all chunks in order.
     pub(crate) fn read_all(&self) -> io::Result<Vec<Chunk>> {
         (0..self.head.chunks).map(|number| Ok(Chunk(self.chunk(number)?.to_vec()))).collect()
     }

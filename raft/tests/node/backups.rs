@@ -1,5 +1,4 @@
-//! Backups: what a cluster of one's own gives out, what a new one makes of it, and bytes that
-//! are none.
+//! Tests exporting a backup, restoring a cluster from it, and rejecting invalid backups.
 
 use std::collections::BTreeMap;
 
@@ -46,13 +45,13 @@ async fn three_empty_directories_become_the_cluster_again() {
     }
     let (node, _) = new.leader().await;
     assert!(node.status().term > archive.term(), "{:?}", node.status());
-    assert_eq!(node.read(|register| register.len()), 20, "nothing of later");
+    assert_eq!(node.read(|register| register.len()), 20, "later writes are not in the backup");
     node.propose(put(100, 1)).await.unwrap();
     new.converge().await;
     for node in new.nodes.values() {
         assert_eq!(node.read(|register| register.len()), 21);
     }
-    // As any other cluster: all of it stops and comes back.
+    // The restored cluster survives a full restart.
     for id in 1..=3 {
         new.stop_node(id).await;
     }
@@ -76,7 +75,7 @@ async fn bytes_that_are_no_backup_are_told_apart() {
     for place in 0..bytes.len() {
         let mut flipped = bytes.clone();
         flipped[place] ^= 0x10;
-        assert!(read(&flipped).is_err(), "byte {place} of {} flipped unseen", bytes.len());
+        assert!(read(&flipped).is_err(), "byte {place} of {} was flipped undetected", bytes.len());
     }
     let longer = [bytes.clone(), vec![0; 8]].concat();
     assert!(matches!(read(&longer), Err(BadArchive::Damaged { .. })));

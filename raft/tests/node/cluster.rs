@@ -1,4 +1,5 @@
-//! Three nodes on loopback, with real sockets, threads and files.
+//! Tests replication, snapshots, reads and restarts on loopback, with real sockets, threads and
+//! files.
 
 use raft::{ClusterIdError, Leadership, Limits, ProposeError};
 use resources::types::id::{LogIndex, MasterId, Term};
@@ -81,7 +82,7 @@ async fn lagging_follower_gets_the_snapshot() {
     assert_eq!(node.read(|register| register.len()), 101);
     assert!(node.status().snapshot.unwrap() > had.unwrap());
 
-    // What was installed is on its disk: it starts from there.
+    // The installed snapshot is durable, so the node restarts from it.
     cluster.stop_node(follower).await;
     cluster.start_node(follower).await;
     assert!(cluster.nodes[&follower].status().applied.unwrap() > had.unwrap());
@@ -158,7 +159,7 @@ async fn nothing_is_read_or_proposed_without_a_quorum() {
     }
     let leader = &cluster.nodes[&id];
     assert!(leader.read_barrier().await.is_err());
-    // Once the last acknowledgement of a quorum is older than the longest election timeout.
+    // Wait until the last quorum acknowledgement is older than the longest election timeout.
     let refused = eventually("a definite refusal", || {
         let stale = leader
             .status()
@@ -202,7 +203,7 @@ async fn sink_starts_where_the_look_at_the_state_ended() {
     assert!(fresh.recv().await.is_none(), "a sink belongs to one term");
 }
 
-/// The library's default lets a restarted leader go on in its term (see `config.rs`).
+/// openraft's default would let a restarted leader resume its term (see `config.rs`).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_leader_needs_a_new_term() {
     let mut cluster = Cluster::start(3, Limits::default()).await;

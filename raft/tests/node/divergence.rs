@@ -1,4 +1,4 @@
-//! One bit of one replica is not what it was: the others notice, and the replica is rebuilt.
+//! Flips one bit in a replica's state and checks that it is detected and rebuilt.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ async fn filled() -> Cluster {
     cluster
 }
 
-/// All replicas hold the same, byte by byte.
+/// Asserts that all replicas have the same state.
 async fn assert_equal(cluster: &Cluster) {
     cluster.converge().await;
     let states: Vec<_> = cluster.nodes.values().map(|node| node.freeze().1).collect();
@@ -31,7 +31,7 @@ async fn assert_equal(cluster: &Cluster) {
 
 async fn mended(cluster: &Cluster, id: u64) {
     let node = &cluster.nodes[&id];
-    eventually("a replica that takes part again", || {
+    eventually("the end of the quarantine", || {
         let status = node.status();
         (status.compared.divergences == 1 && status.quarantine.is_none()).then_some(())
     })
@@ -47,7 +47,7 @@ async fn flipped_bit_of_a_follower_is_found_and_mended() {
     mended(&cluster, follower).await;
     cluster.nodes[&id].propose(put(21, 1)).await.unwrap();
     assert_equal(&cluster).await;
-    assert_eq!(cluster.leader_after(0).await, (id, term), "the leader leads on");
+    assert_eq!(cluster.leader_after(0).await, (id, term), "the leader is unchanged");
     let sound = cluster.nodes.iter().filter(|(id, _)| **id != follower);
     for (id, node) in sound {
         assert_eq!(node.status().compared.divergences, 0, "{id}");
@@ -71,7 +71,7 @@ async fn leader_with_a_flipped_bit_leads_no_more() {
     assert_equal(&cluster).await;
 }
 
-/// Under load: what comes while the state is rebuilt is in it, too.
+/// Entries committed during the rebuild must be in the rebuilt state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replica_is_mended_while_entries_come() {
     let cluster = filled().await;
@@ -96,7 +96,7 @@ async fn replica_is_mended_while_entries_come() {
     assert_eq!(held as u64, 20 + written);
 }
 
-/// A quarantine outlives the process: neither reads nor an election until it is over.
+/// A quarantine survives a restart, and blocks reads and leadership until the state is rebuilt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quarantine_holds_after_a_restart() {
     let mut cluster = filled().await;

@@ -1,6 +1,5 @@
-//! Leaders that die, that only lose their connections, or that only seem to be dead. What was
-//! done is read off the counters and the terms, never off a clock. That a death is answered at once
-//! is shown where a machine cannot be busy, in the simulation.
+//! Tests failover when a leader dies, loses its connections or only appears dead. Assertions use
+//! counters and terms, never wall time; failover speed is tested in the simulation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +21,7 @@ fn sum(counts: &[FailoverCounts], field: impl Fn(&FailoverCounts) -> u64) -> u64
     counts.iter().map(field).sum()
 }
 
-/// A leader that everybody follows, and an acknowledged write.
+/// Waits for a leader that all nodes follow, and commits one write.
 async fn settled(cluster: &Cluster) -> (u64, Term) {
     let (leader, term) = cluster.leader_after(0).await;
     cluster.nodes[&leader].propose(put(1, 1)).await.unwrap();
@@ -30,7 +29,7 @@ async fn settled(cluster: &Cluster) -> (u64, Term) {
     (leader, term)
 }
 
-/// After rounds in which every node applied something, the leader and its term are the same.
+/// Asserts that the leader and term stay the same over several replicated writes.
 async fn assert_still_leads(cluster: &Cluster, leader: u64, term: Term) {
     for key in 0..3 {
         assert_eq!(cluster.leader_after(0).await, (leader, term));
@@ -50,12 +49,12 @@ async fn killed_leader_is_replaced_and_comes_back_as_a_follower() {
     assert_eq!(node.read(|register| register.get(1)).unwrap().0, 1);
     node.propose(put(2, 2)).await.unwrap();
 
-    // The dead one comes back as a follower.
+    // The killed node rejoins as a follower.
     cluster.start_node(leader).await;
     assert_still_leads(&cluster, next, next_term).await;
 }
 
-/// Nobody is sent to a dead address while the next leader is not known yet.
+/// Followers stop reporting a dead leader even before a new one is elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_leader_is_not_named_any_more() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
@@ -74,7 +73,7 @@ async fn dead_leader_is_not_named_any_more() {
     cluster.leader_after(term.0).await;
 }
 
-/// The second one dies while the others may still look after the first.
+/// The second leader dies while the others may still be probing the first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_killed_in_a_row_are_all_replaced() {
     let mut cluster = Cluster::start(5, Limits::default()).await;
@@ -117,7 +116,8 @@ async fn lost_connections_of_a_living_leader_change_nothing() {
     assert_eq!(sum(&counts, |counts| counts.fast_elections), 0, "{counts:?}");
 }
 
-/// One follower believes that the leader is dead. The other looks for itself and refuses.
+/// One follower wrongly finds the leader dead. The other still holds its lease and rejects the
+/// vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fooled_follower_changes_nothing() {
     let cluster = Cluster::start(3, Limits::default()).await;
@@ -126,7 +126,7 @@ async fn fooled_follower_changes_nothing() {
     cluster.faults[&fooled].refuse_knocks();
     let counts = || cluster.nodes[&fooled].status().failover;
     for elections in 1..=3 {
-        eventually("an election that nobody wants", || {
+        eventually("an election that is rejected", || {
             cluster.faults[&fooled].cut();
             (counts().fast_elections >= elections).then_some(())
         })
@@ -136,7 +136,7 @@ async fn fooled_follower_changes_nothing() {
     assert!(counts().leases_released >= 1 && counts().found_dead >= 1, "{:?}", counts());
 }
 
-/// What a stopped process or a silent network looks like: nothing is closed.
+/// A paused process or a dropping network closes no connection, so fast failover does not apply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_leader_is_left_to_the_election_timeout() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
@@ -168,13 +168,13 @@ async fn leadership_goes_to_a_voter_that_answers() {
     };
     cluster.kill(one);
     let node = cluster.nodes[&leader].clone();
-    // The dead one's log is as long as the others' were; only its silence tells.
+    // The dead node's log may be as long as the other's, so only its silence rules it out.
     node.propose(put(2, 2)).await.unwrap();
     node.transfer_leadership(None).await.unwrap();
     assert_eq!(cluster.leader_after(term.0).await.0, other);
 }
 
-/// Cannot apply anything.
+/// A machine whose `apply` panics.
 #[derive(Default)]
 struct Broken;
 
@@ -196,7 +196,7 @@ impl Machine for Broken {
     }
 }
 
-/// A node without its core would hold its connections and its peers' patience for nothing.
+/// A node with a dead core must exit, or its open connections would delay the failover.
 #[tokio::test(start_paused = true)]
 async fn panicking_core_ends_the_process() {
     let fatal = Recorder::default();
@@ -225,6 +225,6 @@ async fn panicking_core_ends_the_process() {
     let batch = Batch { at, wall: at, commands: vec![()] };
     let answer = tokio::time::timeout(patience, node.propose(batch)).await;
     assert!(answer.unwrap().is_err());
-    eventually("the last resort", || fatal.seen().first().cloned()).await;
+    eventually("a fatal error", || fatal.seen().first().cloned()).await;
     node.shutdown().await;
 }

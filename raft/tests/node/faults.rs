@@ -1,4 +1,4 @@
-//! Disks that fail, and power that goes.
+//! Tests durability under disk errors and power failures.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use crate::support::Recorder;
 use crate::support::disk::SimDisk;
 use crate::support::register::{Register, put};
 
-/// Longer than any answer takes in paused time.
+/// A timeout longer than any operation takes in paused time.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn start(disk: &SimDisk, fatal: &Recorder) -> Result<Node<Register>, StartError> {
@@ -43,13 +43,12 @@ async fn lead(node: &Node<Register>) -> bool {
     matches!(tokio::time::timeout(PATIENCE, leading).await, Ok(Ok(_)))
 }
 
-/// Writes key after key until something fails, with a snapshot on the way. Returns what was
-/// acknowledged.
+/// Writes keys until one fails, with periodic snapshots. Returns the acknowledged keys.
 async fn write(node: &Node<Register>, keys: std::ops::Range<u64>) -> Vec<u64> {
     let mut acknowledged = Vec::new();
     for key in keys {
         let answer = tokio::time::timeout(PATIENCE, node.propose(put(key, key))).await;
-        match answer.expect("a failed disk is answered, too") {
+        match answer.expect("a proposal completes even if the disk fails") {
             Ok(_) => acknowledged.push(key),
             Err(_) => break,
         }
@@ -60,7 +59,7 @@ async fn write(node: &Node<Register>, keys: std::ops::Range<u64>) -> Vec<u64> {
     acknowledged
 }
 
-/// Timeouts below what the disk needs would never give a leader.
+/// With timeouts below the fsync latency, no leader could be elected.
 #[tokio::test(start_paused = true)]
 async fn slow_disk_raises_the_timeouts() {
     let (disk, fatal) = (SimDisk::default(), Recorder::default());
@@ -80,8 +79,8 @@ async fn slow_disk_raises_the_timeouts() {
     assert_eq!(fatal.seen(), [""; 0]);
 }
 
-/// For every n: something happens at the n-th write, change of length or sync of the disk. Then the
-/// hook has fired, the power goes, and what was acknowledged is still there.
+/// Injects a fault at the n-th write, resize or sync, for every n. Checks that the fatal hook runs
+/// and that acknowledged writes survive a subsequent power failure.
 async fn strike_at_every_step(strike: fn(&SimDisk, u64), has_struck: fn(&SimDisk) -> bool) {
     let mut fired = 0;
     for n in 1.. {
@@ -129,7 +128,7 @@ async fn power_that_fails_at_any_step_takes_nothing_acknowledged() {
     strike_at_every_step(SimDisk::trip_in, SimDisk::is_off).await;
 }
 
-/// Kills between writes: the disk forgets what was not synced, and nobody closes anything.
+/// Cuts the power between writes: unsynced data is lost and no file is closed.
 #[tokio::test(start_paused = true)]
 async fn killed_node_keeps_every_acknowledged_write() {
     let disk = SimDisk::default();
@@ -142,7 +141,7 @@ async fn killed_node_keeps_every_acknowledged_write() {
             assert!(node.read(|register| register.get(*key)).is_some(), "{round}: lost {key}");
         }
         acknowledged.extend(write(&node, round * 10..round * 10 + 5).await);
-        // Something is under way when the power goes.
+        // A proposal is in flight when the power fails.
         let under_way = tokio::spawn({
             let node = node.clone();
             async move { node.propose(put(round * 10 + 9, 0)).await }

@@ -1,5 +1,5 @@
-//! Field reports about members, snapshots and leaders on real sockets: F08, L01, L03, L06, L08,
-//! L11, L18 and L24.
+//! Regression tests on real sockets for the field reports F08, L01, L03, L06, L08, L11, L18 and L24
+//! (see `tests/field-reports.md`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex as Gate, PoisonError};
@@ -20,7 +20,7 @@ fn snapshots_every(snapshot_entries: u64) -> Limits {
     Limits { snapshot_entries, kept_entries: 5, ..Limits::default() }
 }
 
-/// Asks whoever leads for a change of the members, until it is made.
+/// Retries a membership change on the current leader until it succeeds.
 async fn agreed(
     cluster: &Cluster,
     change: impl AsyncFn(Node<Register>) -> Result<LogIndex, MembershipError>,
@@ -37,8 +37,8 @@ async fn agreed(
     within_patience("a change of the members", changing).await;
 }
 
-/// F08: leadership goes from hand to hand under load. No term has two leaders, and nothing that
-/// was acknowledged is missing.
+/// F08: under repeated leadership transfers and load, no term has two leaders and no acknowledged
+/// write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f08_leadership_handed_on_again_and_again_loses_nothing() {
     let cluster = Cluster::start(3, snapshots_every(200)).await;
@@ -85,8 +85,8 @@ async fn f08_leadership_handed_on_again_and_again_loses_nothing() {
     }
 }
 
-/// A leader that wrote down a fourth voter and fell silent before anybody else knew, and the
-/// leader that the others elected; none when somebody knew.
+/// Isolates a leader after it has appended a fourth voter but before it has replicated that.
+/// Returns the old and the new leader, or `None` if the entry was replicated.
 async fn split(cluster: &mut Cluster) -> Option<(Node<Register>, Node<Register>)> {
     let (old, node) = leader(cluster).await;
     let (_, term) = cluster.leader_after(0).await;
@@ -117,8 +117,7 @@ async fn split(cluster: &mut Cluster) -> Option<(Node<Register>, Node<Register>)
     is_split.then_some((node, next))
 }
 
-/// L01: members that a leader wrote down and nobody agreed on are forgotten with the snapshot
-/// that takes the place of its log.
+/// L01: installing a snapshot discards an uncommitted membership in the replaced log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l01_a_snapshot_replaces_members_that_were_never_agreed_on() {
     let (mut cluster, node, next) = 'split: {
@@ -128,7 +127,7 @@ async fn l01_a_snapshot_replaces_members_that_were_never_agreed_on() {
                 break 'split (cluster, node, next);
             }
         }
-        panic!("everybody always knew of the fourth voter");
+        panic!("the fourth voter was replicated in every attempt");
     };
     let (old, term) = (node.status().id.0, node.status().term);
     agreed(&cluster, async |node| node.remove(MasterId(4)).await).await;
@@ -143,7 +142,7 @@ async fn l01_a_snapshot_replaces_members_that_were_never_agreed_on() {
     for key in 0..100 {
         cluster.write(key).await;
     }
-    eventually("a log without what it lacks", || (next.status().purged > had).then_some(())).await;
+    eventually("a purge past the old log", || (next.status().purged > had).then_some(())).await;
     cluster.faults[&old].speak();
     eventually("the snapshot", || (node.status().snapshot > had).then_some(())).await;
     cluster.leader_after(term.0).await;
@@ -154,8 +153,8 @@ async fn l01_a_snapshot_replaces_members_that_were_never_agreed_on() {
     }
 }
 
-/// L03: a leader that is to be removed dies on the way, early or late. The others elect, and
-/// its removal can be finished.
+/// L03: a leader dies at various points of its own removal. The others elect a new one, and the
+/// removal can be completed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l03_a_leader_that_dies_while_it_is_removed_leaves_a_cluster() {
     for size in [2, 3] {
@@ -191,7 +190,7 @@ async fn l03_a_leader_that_dies_while_it_is_removed_leaves_a_cluster() {
     }
 }
 
-/// L06: changes around members that hang come to an end, and the next one goes on.
+/// L06: membership changes that involve unresponsive nodes end, and do not block the next change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l06_changes_around_members_that_hang_come_to_an_end() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
@@ -201,7 +200,7 @@ async fn l06_changes_around_members_that_hang_come_to_an_end() {
     node.propose(put(1, 1)).await.unwrap();
     node.remove(MasterId(hanging)).await.unwrap();
     node.propose(put(2, 2)).await.unwrap();
-    // It takes connections and says nothing; nobody is at the other address.
+    // One address accepts connections but never responds; nothing listens at the other.
     let mute = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     for address in [mute.local_addr().unwrap().to_string(), free_address()] {
         let refusal = node.add_learner(MasterId(9), &address).await.unwrap_err();
@@ -216,7 +215,7 @@ async fn l06_changes_around_members_that_hang_come_to_an_end() {
     node.propose(put(3, 3)).await.unwrap();
 }
 
-/// L08: however much is written at once, the log is short again when it is quiet.
+/// L08: the log is compacted after every burst of writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l08_logs_are_bounded_after_every_burst() {
     let cluster = Cluster::start(3, snapshots_every(50)).await;
@@ -238,7 +237,7 @@ async fn l08_logs_are_bounded_after_every_burst() {
     cluster.converge().await;
 }
 
-/// L18: a database that is opened after a kill, again and again, uses its room again.
+/// L18: the databases reuse their free pages across repeated crashes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l18_files_do_not_grow_from_kill_to_kill() {
     const ENTRY_BYTES: usize = 100_000;
@@ -261,7 +260,7 @@ async fn l18_files_do_not_grow_from_kill_to_kill() {
     assert_eq!(node.read(|register| register.get(99)).map(|(value, _)| value), Some(9));
 }
 
-/// How far the snapshot of [`Slow`] is.
+/// The progress of a snapshot of `SlowSnapshots`.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     #[default]
@@ -272,7 +271,7 @@ enum Stage {
 
 static STAGE: (Gate<Stage>, Condvar) = (Gate::new(Stage::Idle), Condvar::new());
 
-/// Its snapshots take until somebody lets them end.
+/// A machine whose snapshots block until the test releases them.
 #[derive(Default)]
 struct Slow(u64);
 
@@ -304,7 +303,7 @@ impl Machine for Slow {
     }
 }
 
-/// L11: a snapshot that takes very long holds up neither writes nor heartbeats: the term stays.
+/// L11: a very slow snapshot blocks neither writes nor heartbeats, so the term does not change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l11_a_slow_snapshot_changes_no_leader() {
     let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
@@ -325,7 +324,7 @@ async fn l11_a_slow_snapshot_changes_no_leader() {
         async move { leader.snapshot().await }
     });
     let (stage, moved) = &STAGE;
-    eventually("a snapshot in the making", || {
+    eventually("the start of the snapshot", || {
         (*stage.lock().unwrap() == Stage::Begun).then_some(())
     })
     .await;
@@ -346,7 +345,7 @@ async fn l11_a_slow_snapshot_changes_no_leader() {
     }
 }
 
-/// L24: a member that was removed and still runs is not listened to.
+/// L24: a removed member that is still running does not disturb the cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l24_a_removed_member_that_still_runs_disturbs_nobody() {
     let cluster = Cluster::start(3, Limits::default()).await;
@@ -354,7 +353,7 @@ async fn l24_a_removed_member_that_still_runs_disturbs_nobody() {
     let removed = other_than(&cluster, &[id]);
     node.remove(MasterId(removed)).await.unwrap();
     let term = node.status().term;
-    // It finds its leader dead, again and again, and asks for votes.
+    // Make it repeatedly find the leader dead and request votes.
     cluster.faults[&removed].refuse_knocks();
     for key in 0..200 {
         cluster.faults[&removed].cut();

@@ -1,5 +1,5 @@
-//! Clusters on loopback with files in temporary directories. Each node has a runtime of its own,
-//! so that it can be killed: its sockets close, and nobody says goodbye.
+//! Runs test clusters on loopback, with files in temporary directories. Each node has its own
+//! runtime, so that it can be killed: its sockets close without a graceful shutdown.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -19,7 +19,7 @@ use crate::support::faulty::{Faults, Faulty};
 use crate::support::register::{Register, put};
 use crate::support::stall::{Gate, Stalling};
 
-/// More than any test needs, so that only a fault ends a wait.
+/// A timeout far above what any test needs, so that only a bug triggers it.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) struct Cluster {
@@ -36,23 +36,23 @@ pub(crate) struct Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.gates.values().for_each(|gate| gate.open());
-        // A runtime that is dropped in a test's own would wait, which is not allowed there.
+        // Dropping a runtime blocks, which is not allowed inside the test's runtime.
         let runtimes = std::mem::take(&mut self.runtimes);
         runtimes.into_values().for_each(Runtime::shutdown_background);
     }
 }
 
-/// One thread: when it ends, no task sees another one gone and draws conclusions.
+/// Builds a single-threaded runtime, so that during a kill no task can react to the end of another.
 fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
 
 static PORTS: AtomicU16 = AtomicU16::new(0);
-/// Locks on the ports of this process. They end with it.
+/// Lock files of the ports in use, held until the process exits.
 static TAKEN: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// An address below the ephemeral ports that nobody uses. Its port stays this process's own while
-/// nobody listens on it.
+/// Returns an unused address below the ephemeral port range. A lock file keeps other test processes
+/// off the port while nothing listens on it.
 pub(crate) fn free_address() -> String {
     for _ in 0..5_400 {
         let next = u32::from(PORTS.fetch_add(1, Ordering::Relaxed));
@@ -97,7 +97,7 @@ impl Cluster {
         cluster
     }
 
-    /// A cluster of which nothing runs yet.
+    /// Creates a cluster without starting any node.
     pub(crate) fn new(size: u64, limits: Limits) -> Self {
         let addresses = (1..=size).map(|id| (MasterId(id), free_address())).collect();
         let dirs = (1..=size).map(|id| (id, tempfile::tempdir().unwrap())).collect();
@@ -111,7 +111,7 @@ impl Cluster {
         config(id, &self.dirs[&id], &self.addresses, self.limits.clone())
     }
 
-    /// Starts a node as soon as its last life has let go of its files.
+    /// Starts a node as soon as its previous run has released the file locks.
     pub(crate) async fn start_node(&mut self, id: u64) {
         let starting = async {
             loop {
@@ -121,7 +121,7 @@ impl Cluster {
                 }
             }
         };
-        within_patience("files that nobody uses", starting).await;
+        within_patience("the release of the file locks", starting).await;
     }
 
     pub(crate) async fn try_start_node(&mut self, id: u64) -> Result<(), StartError> {
@@ -136,7 +136,7 @@ impl Cluster {
         self.keep(id, started, runtime)
     }
 
-    /// Starts a node that waits to be added, with an address and a directory of its own.
+    /// Starts a joining node with its own address and directory.
     pub(crate) async fn join_node(&mut self, id: u64) {
         self.addresses.entry(MasterId(id)).or_insert_with(free_address);
         self.dirs.entry(id).or_insert_with(|| tempfile::tempdir().unwrap());
@@ -147,12 +147,12 @@ impl Cluster {
         self.keep(id, started, runtime).unwrap();
     }
 
-    /// The peer address at which a node starts.
+    /// Returns a node's peer address.
     pub(crate) fn address(&self, id: u64) -> &str {
         &self.addresses[&MasterId(id)]
     }
 
-    /// Lets a node start at another address from now on. Returns it.
+    /// Assigns a new address for the node's next start, and returns it.
     pub(crate) fn move_node(&mut self, id: u64) -> String {
         let address = free_address();
         self.addresses.insert(MasterId(id), address.clone());
@@ -187,12 +187,12 @@ impl Cluster {
         }
     }
 
-    /// Takes everything away that a node wrote. It does not run.
+    /// Deletes the work directory of a stopped node.
     pub(crate) fn wipe(&self, id: u64) {
         std::fs::remove_dir_all(self.config(id).work_dir).unwrap();
     }
 
-    /// What was fatal to the last life of a node.
+    /// Returns the fatal errors of a node's latest run.
     pub(crate) fn fatal(&self, id: u64) -> Vec<String> {
         self.fatal[&id].seen()
     }
@@ -202,13 +202,13 @@ impl Cluster {
         self.runtimes.remove(&id).unwrap().shutdown_background();
     }
 
-    /// Ends everything that runs for the node. The system closes its sockets.
+    /// Kills a node by dropping its runtime, which closes its sockets.
     pub(crate) fn kill(&mut self, id: u64) {
         self.runtimes.remove(&id).unwrap().shutdown_background();
         self.nodes.remove(&id).unwrap();
     }
 
-    /// What the nodes that live did about leaders, in the order of their ids.
+    /// Returns the failover counters of the running nodes, ordered by id.
     pub(crate) fn failovers(&self) -> Vec<FailoverCounts> {
         self.nodes.values().map(|node| node.status().failover).collect()
     }
@@ -230,7 +230,8 @@ impl Cluster {
         eventually("a leader that all follow", settled).await
     }
 
-    /// Whoever leads the newest term; an older leader may not know yet that it is none.
+    /// Waits for a leader and returns that of the newest term. A deposed one may still claim to
+    /// lead.
     pub(crate) async fn newest_leader(&self) -> Node<Register> {
         let term = |node: &Node<Register>| match *node.leadership().borrow() {
             Leadership::Leading { term } => Some(term),
@@ -243,7 +244,7 @@ impl Cluster {
         eventually("a leader", leading).await
     }
 
-    /// Writes on whoever leads, until it is acknowledged.
+    /// Retries a write on the current leader until it is acknowledged.
     pub(crate) async fn write(&self, key: u64) {
         let writing = async {
             loop {
@@ -261,7 +262,7 @@ impl Cluster {
         (&self.nodes[&id], term)
     }
 
-    /// Some node that does not lead.
+    /// Returns the id of a follower.
     pub(crate) async fn follower(&self) -> u64 {
         let (leader, _) = self.leader_after(0).await;
         *self.nodes.keys().find(|id| **id != leader).unwrap()
@@ -285,7 +286,7 @@ impl Cluster {
     }
 }
 
-/// Looks again and again until there is an answer.
+/// Polls until `poll` returns a value.
 pub(crate) async fn eventually<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
     let mut ticks = tokio::time::interval(Duration::from_millis(5));
     let waiting = async {
@@ -299,10 +300,10 @@ pub(crate) async fn eventually<T>(what: &str, look: impl Fn() -> Option<T>) -> T
     within_patience(what, waiting).await
 }
 
-/// What comes of it, or the end of the test when nothing does.
+/// Awaits a future, and fails the test on timeout.
 pub(crate) async fn within_patience<T>(what: &str, coming: impl Future<Output = T>) -> T {
     match tokio::time::timeout(PATIENCE, coming).await {
         Ok(come) => come,
-        Err(_) => panic!("waited in vain for {what}"),
+        Err(_) => panic!("timed out waiting for {what}"),
     }
 }

@@ -1,5 +1,5 @@
-//! Programs of two versions in one cluster (field report L19): a new kind of command waits until
-//! all members know it, and whoever is taken back to the old program afterwards stops.
+//! Tests a cluster of two versions (field report L19). A new kind of command is rejected until all
+//! members support it, and a member downgraded after that stops.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::harness::{config, eventually, free_address};
 use crate::support::Recorder;
 use crate::support::register::{Put, Register, Replaced};
 
-/// The register of the next version: it can double a value, too.
+/// The next version of the register, which adds a command that doubles a value.
 #[derive(Default, Clone)]
 struct Newer {
     register: Register,
@@ -85,7 +85,7 @@ fn command(double: Option<bool>, raise: Option<u32>) -> Batch<NewerPut> {
     Batch { at, wall: at, commands: vec![command] }
 }
 
-/// One member's place, and a node of either program on it.
+/// A member's configuration and directory, on which either version can start.
 struct Place {
     config: NodeConfig,
     _dir: TempDir,
@@ -98,7 +98,7 @@ struct Running<M: Machine> {
 }
 
 impl<M: Machine> Drop for Running<M> {
-    /// A runtime that is dropped in a test's own would wait, which is not allowed there.
+    /// Dropping a runtime blocks, which is not allowed inside the test's runtime.
     fn drop(&mut self) {
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
@@ -155,7 +155,7 @@ async fn new_commands_wait_until_all_members_know_them() {
     let leader = || newer.iter().find(|running| running.leads());
     eventually("a leader", || {
         if older.leads() {
-            // Only the new program can propose the new command.
+            // Only the new version can propose the new command.
             let node = older.node.clone();
             tokio::spawn(async move { node.transfer_leadership(None).await });
         }
@@ -174,7 +174,7 @@ async fn new_commands_wait_until_all_members_know_them() {
         .await;
     assert_eq!(older.node.read(|register| register.get(1)).map(|(value, _)| value), Some(21));
 
-    // Back and forth before the level is raised.
+    // Upgrade and downgrade before the level is raised.
     older.stop().await;
     let upgraded = places[2].start::<Newer>().await;
     eventually("the new level of all", || (first.common_level() == 2).then_some(())).await;
@@ -186,14 +186,14 @@ async fn new_commands_wait_until_all_members_know_them() {
     let upgraded = places[2].start::<Newer>().await;
     eventually("the new level of all", || (first.common_level() == 2).then_some(())).await;
     let refused = first.propose(command(Some(true), None)).await.unwrap_err();
-    assert_eq!(refused, ProposeError::TooNew { needs: 2, has: 1 }, "it is not in force yet");
+    assert_eq!(refused, ProposeError::TooNew { needs: 2, has: 1 }, "the level is not active yet");
     first.propose(command(None, Some(2))).await.unwrap();
     first.propose(command(Some(true), None)).await.unwrap();
     let doubled = |newer: &Newer| newer.register.get(1).is_some_and(|(value, _)| value == 42);
     eventually("the doubled value", || upgraded.node.read(|newer| doubled(newer)).then_some(()))
         .await;
 
-    // And back once more: the old program must not skip what it does not know.
+    // Downgrade again. The old version must stop instead of skipping unknown entries.
     upgraded.stop().await;
     let said = match places[2].try_start::<Register>().await {
         Err(refusal) => refusal.to_string(),

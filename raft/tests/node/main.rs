@@ -1,6 +1,7 @@
-//! Nodes through the public interface of the crate: clusters on real sockets and files, leaders
-//! that die, failing disks, directories that must be refused.
-#![allow(clippy::unwrap_used, reason = "an assumption that fails ends the test")]
+//! Integration tests of the public API, with clusters on real sockets and files. Each module covers
+//! one topic; `harness.rs` starts the clusters and `../support/` has the test machine and faulty
+//! disks.
+#![allow(clippy::unwrap_used, reason = "a failed unwrap should fail the test")]
 
 mod backups;
 mod cluster;

@@ -1,4 +1,4 @@
-//! Members that come, go, move and are replaced.
+//! Tests adding, promoting, removing, moving and replacing members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(crate) async fn leader(cluster: &Cluster) -> (u64, Node<Register>) {
     (id, cluster.nodes[&id].clone())
 }
 
-/// Some other node than these.
+/// Returns a running node that is not in `ids`.
 pub(crate) fn other_than(cluster: &Cluster, ids: &[u64]) -> u64 {
     *cluster.nodes.keys().find(|id| !ids.contains(id)).unwrap()
 }
@@ -35,7 +35,7 @@ pub(crate) async fn add(cluster: &mut Cluster, id: u64) {
     // The cluster has a leader, but the new node does not know it yet.
     let node = cluster.newest_leader().await;
     node.add_learner(MasterId(id), &address).await.unwrap();
-    // A repetition changes nothing.
+    // Adding it again changes nothing.
     node.add_learner(MasterId(id), &address).await.unwrap();
 }
 
@@ -85,7 +85,7 @@ async fn member_is_added_promoted_and_removed() {
     cluster.stop_node(removed).await;
     let gone = node.remove(MasterId(removed)).await.unwrap_err();
     assert_eq!(gone, MembershipError::NotAMember { id: MasterId(removed) });
-    // What was added goes on like any other member.
+    // The added member restarts like any other.
     cluster.stop_node(4).await;
     cluster.start_node(4).await;
     node.propose(put(1000, 1)).await.unwrap();
@@ -94,7 +94,7 @@ async fn member_is_added_promoted_and_removed() {
     assert_eq!(roles(&cluster.nodes[&4]).len(), 3);
 }
 
-/// Writes without a pause to whoever leads, and remembers what was acknowledged.
+/// Writes continuously to the current leader and counts the acknowledged writes.
 pub(crate) async fn write(
     nodes: Arc<Mutex<BTreeMap<u64, Node<Register>>>>,
     written: Arc<Mutex<u64>>,
@@ -125,7 +125,7 @@ async fn every_member_is_replaced_under_load() {
     let nodes = Arc::new(Mutex::new(cluster.nodes.clone()));
     let written = Arc::default();
     let writer = tokio::spawn(write(nodes.clone(), Arc::clone(&written)));
-    // The leader last.
+    // Replace the leader last.
     let mut old: Vec<u64> = (1..=3).filter(|id| *id != first).collect();
     old.push(first);
     for (old, new) in old.into_iter().zip(4_u64..) {
@@ -176,7 +176,7 @@ async fn steps_that_cannot_be_right_are_refused() {
     let (holder, address) = (MasterId(follower), taken);
     assert_eq!(refusal, MembershipError::AddressTaken { id: holder, address });
     assert_eq!(node.promote(four).await.unwrap_err(), MembershipError::NotAMember { id: four });
-    // Another node than the one that was meant, and a node that has a cluster.
+    // Reject a node with the wrong id, and a node of another cluster.
     cluster.join_node(5).await;
     let address = cluster.address(5).to_owned();
     let refusal = node.add_learner(four, &address).await.unwrap_err();
@@ -187,7 +187,7 @@ async fn steps_that_cannot_be_right_are_refused() {
     let refusal = node.add_learner(MasterId(1), other.address(1)).await.unwrap_err();
     assert!(!refusal.is_retryable(), "{refusal}");
 
-    // A learner that is silent stays one.
+    // An unresponsive learner cannot be promoted.
     node.add_learner(MasterId(5), &address).await.unwrap();
     cluster.kill(5);
     node.propose(put(1, 1)).await.unwrap();
@@ -199,7 +199,7 @@ async fn steps_that_cannot_be_right_are_refused() {
     refusal.await;
     let refusal = node.promote(MasterId(5)).await.unwrap_err();
     assert!(refusal.is_retryable(), "{refusal}");
-    // Dead learners and voters can go, the last living ones cannot.
+    // Dead members can be removed, but not a live voter that the quorum needs.
     node.remove(MasterId(5)).await.unwrap();
     cluster.kill(last);
     eventually("the death of a voter", || {
@@ -225,7 +225,7 @@ async fn leader_hands_over_before_it_is_removed() {
     next.remove(MasterId(old)).await.unwrap();
     assert_eq!(roles(next).len(), 2);
     next.propose(put(1, 1)).await.unwrap();
-    // Then one of two, and the last one is never removed.
+    // One of two voters can be removed, but never the last.
     let (me, other) =
         (next.status().id, *roles(next).keys().find(|id| **id != next.status().id.0).unwrap());
     next.remove(MasterId(other)).await.unwrap();
@@ -255,7 +255,7 @@ async fn member_moves_to_another_address() {
     assert!(addresses.contains(&address) && !addresses.contains(&former));
 }
 
-/// The whole way out of a lost disk.
+/// Runs the full procedure for replacing a member that lost its disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_member_is_replaced_under_a_new_id() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
@@ -275,7 +275,7 @@ async fn wiped_member_is_replaced_under_a_new_id() {
     cluster.converge().await;
     assert_eq!(cluster.nodes[&4].read(|register| register.len()), 2);
 
-    // The one that was added is known by its disk, too.
+    // A wipe of the added member is detected too.
     cluster.stop_node(4).await;
     cluster.wipe(4);
     cluster.join_node(4).await;
@@ -284,7 +284,7 @@ async fn wiped_member_is_replaced_under_a_new_id() {
     assert_eq!(cluster.nodes[&4].status().last_log, None);
 }
 
-/// A caller that goes away leaves nothing in the middle.
+/// A change is completed even if its caller is cancelled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn abandoned_change_is_finished() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
@@ -294,7 +294,7 @@ async fn abandoned_change_is_finished() {
         node.membership().iter().any(|m| m.id.0 == 4 && m.lag == Some(0)).then_some(())
     })
     .await;
-    // The caller goes as soon as the first of the two sets of voters is in the log.
+    // Cancel the call as soon as the joint configuration is in the log.
     tokio::select! {
         () = eventually("a voter", || (roles(&node)[&4] == Role::Voter).then_some(())) => {}
         done = node.promote(MasterId(4)) => drop(done.unwrap()),

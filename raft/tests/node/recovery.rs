@@ -1,5 +1,5 @@
-//! The majority is lost for good: one survivor becomes the cluster, keeps all of its log, grows
-//! again, and refuses those who were left behind.
+//! Tests recovery from a lost majority: one survivor becomes the cluster, keeps its whole log,
+//! grows again and rejects the former members.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,7 @@ async fn survivor_keeps_its_log_and_grows_to_three_again() {
         let survivor = survivor.clone();
         async move { survivor.propose(put(50, 1)).await }
     });
-    eventually("an entry that nobody confirms", || {
+    eventually("an uncommitted entry", || {
         let status = survivor.status();
         (status.last_log > status.committed).then_some(())
     })
@@ -70,7 +70,7 @@ async fn survivor_keeps_its_log_and_grows_to_three_again() {
     assert_eq!(node.cluster_id().as_deref(), Some("c1"));
     node.propose(put(51, 1)).await.unwrap();
 
-    // Those who were left behind come back, as a majority of what was.
+    // The former members return, and form a majority of the old membership.
     for other in others(id) {
         cluster.start_node(other).await;
         let address = cluster.address(other).to_owned();
@@ -96,7 +96,7 @@ async fn survivor_keeps_its_log_and_grows_to_three_again() {
         assert_eq!(node.read(|register| register.len()), 23);
         assert_eq!(node.cluster_id().as_deref(), Some("c1"));
     }
-    // And that outlives a restart of all.
+    // The new cluster survives a full restart.
     let all: Vec<u64> = cluster.nodes.keys().copied().collect();
     for id in &all {
         cluster.stop_node(*id).await;

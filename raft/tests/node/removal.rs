@@ -1,5 +1,4 @@
-//! Nodes that their cluster no longer counts on: removed ones, and a first master that founded a
-//! second cluster on a wiped disk.
+//! Tests that a node stops after its removal, and after it formed a second cluster on a wiped disk.
 
 use raft::{Limits, MemberChange, MembershipError, StartError};
 use resources::types::id::MasterId;
@@ -7,7 +6,7 @@ use resources::types::id::MasterId;
 use crate::harness::{Cluster, eventually};
 use crate::membership::{add, leader, other_than, promoted};
 
-/// The node ends for this reason, and its directory does not start again.
+/// Asserts that the node stops for this reason and that its directory cannot start again.
 async fn assert_dismissed(cluster: &mut Cluster, id: u64, reason: &str) {
     let said = eventually("the end of the node", || cluster.fatal(id).pop()).await;
     assert!(said.contains(reason), "{said}");
@@ -48,7 +47,8 @@ async fn member_that_was_replaced_while_down_ends_when_it_returns() {
         |old| MemberChange::Replace { old: MasterId(old), new: MasterId(4), peer: peer.clone() };
     node.change_members(&change(old)).await.unwrap();
 
-    // A repeat is done already, also for the newcomer, which never met the old member.
+    // Repeating the change succeeds, even on the new member, which never had contact with the old
+    // one.
     node.transfer_leadership(Some(MasterId(4))).await.unwrap();
     let (_, node) = leader(&cluster).await;
     node.change_members(&change(old)).await.unwrap();

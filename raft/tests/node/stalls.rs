@@ -1,4 +1,4 @@
-//! Disks that do not answer, for as long as the test says. Nothing fails, it only takes for ever.
+//! Tests disks that are full, or that block without failing until the test releases them.
 
 use raft::{Leadership, Limits, Node};
 use resources::types::id::Term;
@@ -6,7 +6,7 @@ use resources::types::id::Term;
 use crate::harness::{Cluster, eventually};
 use crate::support::register::{Register, put};
 
-/// Lets the disk of a node stall while it has something to write.
+/// Blocks a node's fsyncs, triggers a write and waits until the stall is detected.
 async fn stall(cluster: &Cluster, id: u64, proposer: &Node<Register>) {
     cluster.gates[&id].close();
     let proposer = proposer.clone();
@@ -67,7 +67,7 @@ async fn follower_with_a_stalled_disk_stands_for_nothing() {
     cluster.nodes[&leader].propose(put(1, 1)).await.unwrap();
     assert_eq!(cluster.leader_after(0).await, (leader, term));
 
-    // Without the leader there is no quorum, and the stalled one does not ask for one.
+    // Without the leader there is no quorum, and the stalled node does not campaign.
     cluster.kill(leader);
     let node = cluster.nodes[&stalled].clone();
     eventually("the death of the leader", || {
@@ -84,7 +84,7 @@ async fn follower_with_a_stalled_disk_stands_for_nothing() {
     assert!(node.read(|register| register.get(1)).is_some());
 }
 
-/// Alone, a node has nobody to hand over to; it goes on when its disk does.
+/// A sole voter has no successor, so it keeps leading and resumes when its disk does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_node_waits_for_its_disk() {
     let cluster = Cluster::start(1, Limits::default()).await;
@@ -97,8 +97,8 @@ async fn single_node_waits_for_its_disk() {
     recovered(node).await;
 }
 
-/// Both others are gone when the disk of the leader stalls, so nobody takes over. It must not
-/// stay a leader that nobody may vote for and that cannot lead.
+/// Both followers are down when the leader's disk stalls, so the transfer fails. The leader must
+/// step down, or it could neither lead nor be re-elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_that_nobody_succeeds_stands_for_election_again() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
@@ -109,9 +109,9 @@ async fn leader_that_nobody_succeeds_stands_for_election_again() {
     for id in &others {
         cluster.kill(*id);
     }
-    // Longer than the others' logs from here on: only this node can be elected.
+    // Its log is now the longest, so only this node can be elected.
     stall(&cluster, old, &node).await;
-    eventually("the end of the office", || led_term(&node).is_none().then_some(())).await;
+    eventually("the leader to step down", || led_term(&node).is_none().then_some(())).await;
     cluster.gates[&old].open();
     cluster.start_node(others[0]).await;
     let (next, next_term) = cluster.leader_after(term.0).await;
@@ -120,34 +120,34 @@ async fn leader_that_nobody_succeeds_stands_for_election_again() {
     cluster.converge().await;
 }
 
-/// A full disk takes leadership away as long as somebody else has room, and gives it back.
+/// A node with a full disk gives up leadership if another has free space.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_leads_only_if_nobody_else_can() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (old, term) = cluster.leader_after(0).await;
     let full = |id: u64| cluster.nodes[&id].status().is_full;
     let kept = cluster.config(old).work_dir.join("headroom");
-    eventually("room that is kept back", || kept.exists().then_some(())).await;
+    eventually("the disk reserve file", || kept.exists().then_some(())).await;
     cluster.gates[&old].leave(10);
     let (next, _) = cluster.leader_after(term.0).await;
     assert_ne!(next, old);
     assert!(full(old) && !kept.exists());
-    assert!(!cluster.nodes[&old].lacks_room(), "the new leader has some");
+    assert!(!cluster.nodes[&old].lacks_room(), "the new leader has free space");
     cluster.write(1).await;
-    // All are full: whoever leads leads on, and takes what is proposed.
+    // With all disks full, the leader stays and accepts proposals.
     for gate in cluster.gates.values() {
         gate.leave(10);
     }
     eventually("full disks", || (1..=3).all(full).then_some(())).await;
     let lacks = |node: &Node<Register>| led_term(node).is_some() && node.lacks_room();
     let leader_lacks = || cluster.nodes.values().any(lacks).then_some(());
-    eventually("a leader that knows of no room", leader_lacks).await;
+    eventually("a leader that is out of space", leader_lacks).await;
     cluster.write(2).await;
     for gate in cluster.gates.values() {
         gate.leave(100 << 20);
     }
-    eventually("room on all disks", || (1..=3).all(|id| !full(id)).then_some(())).await;
-    // The first that has room may take over from one that has none yet.
+    eventually("free disk space", || (1..=3).all(|id| !full(id)).then_some(())).await;
+    // The first node with free space may take over from one that is still full.
     cluster.write(3).await;
     cluster.converge().await;
 }

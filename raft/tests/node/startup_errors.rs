@@ -1,4 +1,4 @@
-//! Directories, files and addresses with which a node must not start.
+//! Tests the directories, files and addresses with which a node must fail to start.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +17,7 @@ struct Alone {
 }
 
 impl Alone {
-    /// A cluster of one that ran and stopped.
+    /// Runs a one-node cluster, writes to it and stops it.
     async fn ran() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let peers = BTreeMap::from([(MasterId(1), free_address())]);
@@ -77,7 +77,7 @@ async fn taken_port() {
     let listen = taken.local_addr().unwrap().to_string();
     let refusal = alone.refusal(NodeConfig { listen, ..alone.config() }).await;
     assert!(matches!(refusal, StartError::PortTaken { .. }), "{refusal}");
-    // The refused start let go of the files.
+    // The failed start released the file locks.
     Node::<Register>::start(alone.config()).await.unwrap().shutdown().await;
 }
 

@@ -1,5 +1,5 @@
-//! Nodes that come back without their disk. What they promised is gone, so nobody may count on
-//! them under their old id, whoever is up at that moment.
+//! Tests nodes that return with an empty or outdated disk. A wiped node has lost its votes and
+//! entries, so it must never count under its old id, whichever peers are up.
 
 use raft::{Leadership, Limits, Node, StartError, Wiped};
 use redb::TableDefinition;
@@ -8,7 +8,7 @@ use resources::types::id::MasterId;
 use crate::harness::{Cluster, eventually};
 use crate::support::register::{Register, put};
 
-/// Three nodes with an acknowledged write; the leader and the others.
+/// Starts three nodes and commits a write. Returns the cluster, the leader and the followers.
 async fn formed() -> (Cluster, u64, [u64; 2]) {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (leader, _) = cluster.leader_after(0).await;
@@ -35,7 +35,7 @@ async fn wiped_follower_does_not_start_again() {
     cluster.nodes[&leader].propose(put(2, 2)).await.unwrap();
 }
 
-/// A directory from a backup of the disk, or a virtual machine that was set back.
+/// Simulates a restored disk backup or a rolled-back virtual machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_on_an_older_copy_is_named_and_mended() {
     let (mut cluster, _, [behind, _]) = formed().await;
@@ -58,13 +58,12 @@ async fn follower_on_an_older_copy_is_named_and_mended() {
     cluster.write(3).await;
     let ends = cluster.converge().await;
     assert!(cluster.nodes[&behind].read(|register| register.get(2)).is_some());
-    // A later leader, as a busy machine may have one, was promised nothing.
+    // On a busy machine a new leader may have been elected, which has no record of the loss.
     assert!(ends.iter().any(|end| end.follower_losses > 0 || end.term != term), "{ends:?}");
 }
 
-/// The moment in which a vote of the wiped one would elect a node that may lack acknowledged
-/// entries. The follower has never heard of the wiped one by itself, but it met it when the
-/// cluster was formed.
+/// The wiped node's vote could elect a node that lacks acknowledged entries. The other follower
+/// knows its store id only from cluster formation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_follower_elects_nobody_while_the_leader_is_away() {
     let (mut cluster, leader, [wiped, other]) = formed().await;
@@ -72,19 +71,18 @@ async fn wiped_follower_elects_nobody_while_the_leader_is_away() {
     cluster.stop_node(other).await;
     cluster.wipe(wiped);
     cluster.kill(leader);
-    // Nobody is there who knows, so it waits, and promises nothing.
+    // No peer is up to check with, so it waits and does not vote.
     cluster.start_node(wiped).await;
     assert!(!has_stake(&cluster.nodes[&wiped]));
     cluster.start_node(other).await;
     let said =
-        eventually("the last word of the wiped node", || cluster.fatal(wiped).first().cloned())
-            .await;
+        eventually("the wiped node's fatal error", || cluster.fatal(wiped).first().cloned()).await;
     assert!(said.contains(&format!("master {wiped} is known to master {other}")), "{said}");
     assert!(!has_stake(&cluster.nodes[&wiped]));
     let now = *cluster.nodes[&other].leadership().borrow();
     assert!(matches!(now, Leadership::Unknown { .. }), "{now}");
 
-    // With the former leader everything is there again.
+    // Once the former leader returns, all data is available again.
     cluster.kill(wiped);
     cluster.start_node(leader).await;
     cluster.leader_after(0).await;
@@ -112,14 +110,14 @@ async fn two_wiped_of_three_form_no_cluster_of_their_own() {
     assert!(cluster.nodes[&leader].status().last_log.is_some());
 }
 
-/// The first formation needs all: a pair of fresh nodes cannot tell a new cluster from one that
-/// lost two disks.
+/// Formation needs all members: two empty nodes cannot tell a new cluster from one that lost two
+/// disks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_is_formed_when_all_have_met() {
     let mut cluster = Cluster::new(3, Limits::default());
     cluster.start_node(1).await;
     cluster.start_node(2).await;
-    // Not formed yet, so a new disk harms nobody.
+    // The cluster is not formed yet, so a wipe is harmless.
     cluster.stop_node(1).await;
     cluster.wipe(1);
     cluster.start_node(1).await;
@@ -129,8 +127,8 @@ async fn cluster_is_formed_when_all_have_met() {
     cluster.converge().await;
 }
 
-/// Directories of a version that knew no numbers get them, one after the other, and protect
-/// their cluster from then on.
+/// Directories from a version without store ids get them at startup, and wipes are detected from
+/// then on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn older_directories_are_taken_over() {
     let (mut cluster, _, [wiped, _]) = formed().await;
@@ -153,7 +151,7 @@ async fn older_directories_are_taken_over() {
 
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("raft_meta");
 
-/// Makes a directory of a version that knew no numbers.
+/// Removes the store ids, as in a directory of an older version.
 fn forget_numbers(cluster: &Cluster, id: u64) {
     let path = cluster.config(id).work_dir.join("raft-log.redb");
     let database = redb::Database::open(path).unwrap();

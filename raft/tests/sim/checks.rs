@@ -1,4 +1,4 @@
-//! What must hold in every moment, and at the end. Knows nothing of how the world is driven.
+//! The invariants that are checked at every step of a simulation and at its end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 
 use crate::support::register::Register;
 
-/// A node that is up, with the runtime of its machine.
+/// A running node and the runtime of its host.
 #[derive(Clone)]
 pub(crate) struct Running {
     pub(crate) node: Node<Register>,
@@ -23,7 +23,7 @@ impl Deref for Running {
     }
 }
 
-/// The nodes that are up.
+/// The running nodes by id.
 pub(crate) type Nodes = BTreeMap<u64, Running>;
 
 /// One acknowledged write.
@@ -34,10 +34,10 @@ pub(crate) struct Acknowledged {
     pub(crate) index: LogIndex,
 }
 
-/// A promise that was broken.
+/// A description of a violated invariant.
 pub(crate) type Broken = String;
 
-/// What was seen so far.
+/// The terms and leaders observed so far.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     terms: BTreeMap<u64, u64>,
@@ -45,13 +45,14 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    /// Terms never go back on a node, not even over a crash; a term has one leader at most.
+    /// Checks that a node's term never decreases, even across a crash, and that a term has at most
+    /// one leader.
     pub(crate) fn look(&mut self, nodes: &Nodes) -> Result<(), Broken> {
         for (id, node) in nodes {
             let leadership = *node.leadership().borrow();
             let term = leadership.term().0;
             let seen = self.terms.entry(*id).or_default();
-            // A node that has just started has not said anything yet.
+            // A node that has just started reports term 0.
             if term < *seen && term != 0 {
                 return Err(format!("term of node {id} went from {seen} to {term}"));
             }
@@ -66,13 +67,14 @@ impl Watch {
         Ok(())
     }
 
-    /// Terms and who led them.
+    /// Returns the leader of each observed term.
     pub(crate) fn leaders(&self) -> &BTreeMap<u64, u64> {
         &self.leaders
     }
 }
 
-/// Every acknowledged write is on every node at its place, and no place was acknowledged twice.
+/// Checks that every node has every acknowledged write at its index, and that no index was
+/// acknowledged twice.
 pub(crate) fn kept(acknowledged: &[Acknowledged], nodes: &Nodes) -> Result<(), Broken> {
     let places: BTreeSet<LogIndex> = acknowledged.iter().map(|write| write.index).collect();
     if places.len() != acknowledged.len() {
@@ -89,7 +91,7 @@ pub(crate) fn kept(acknowledged: &[Acknowledged], nodes: &Nodes) -> Result<(), B
     Ok(())
 }
 
-/// All nodes have applied the same entries, with the same result, and none had to be mended.
+/// Checks that all nodes have the same digest and that no follower lost acknowledged entries.
 pub(crate) fn equal(nodes: &Nodes) -> Result<(), Broken> {
     if nodes.values().any(|node| node.status().follower_losses > 0) {
         return Err("a follower lost what it had acknowledged".to_owned());
@@ -98,7 +100,7 @@ pub(crate) fn equal(nodes: &Nodes) -> Result<(), Broken> {
     if digests.len() == 1 { Ok(()) } else { Err(format!("digests differ: {digests:?}")) }
 }
 
-/// Whether all nodes have applied the whole log of a leader that all follow.
+/// Returns whether all nodes follow one leader and have applied its whole log.
 pub(crate) fn is_quiet(nodes: &Nodes) -> bool {
     let statuses: Vec<_> = nodes.values().map(|node| node.status()).collect();
     let Some(leader) = statuses.iter().find(|s| matches!(s.leadership, Leadership::Leading { .. }))

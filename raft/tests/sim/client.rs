@@ -1,4 +1,4 @@
-//! A client that writes to whoever leads, and remembers what was acknowledged.
+//! The simulated client, which writes to the leader and records the acknowledged writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,8 +12,8 @@ use rand::{Rng, SeedableRng};
 use crate::checks::{Acknowledged, Nodes, Running};
 use crate::support::register::put;
 
-/// Writes key after key to whoever says that it leads, and now and then reads from one that
-/// does: while an old leader has not heard of a new one, that may be another.
+/// Writes keys to a node that claims to lead, and sometimes reads from one. That may be a deposed
+/// leader that does not know of its successor yet.
 pub(crate) struct Client {
     pub(crate) nodes: Arc<Mutex<Nodes>>,
     pub(crate) acknowledged: Arc<Mutex<Vec<Acknowledged>>>,
@@ -28,7 +28,8 @@ impl Client {
             let pause = Duration::from_millis(random.random_range(1..20));
             tokio::time::sleep(pause).await;
             let Some(node) = leader(&self.nodes, &mut random) else { continue };
-            // Seldom longer than a lease: whoever hangs on an old leader cannot see it lie.
+            // Rarely longer than a lease: a client blocked on an old leader cannot catch a stale
+            // read.
             let patience = Duration::from_millis(random.random_range(20..800));
             if random.random_bool(0.2) {
                 self.read(&node, patience).await?;
@@ -40,8 +41,8 @@ impl Client {
         Ok(())
     }
 
-    /// On the node's machine, because the clocks of two simulated machines differ by as much as
-    /// lay between their real starts, and a proposal looks at when a quorum last answered.
+    /// Proposes on the node's own runtime. The clocks of simulated hosts differ by their real start
+    /// times, and `propose` compares the clock with the last quorum acknowledgement.
     async fn write(&self, node: &Running, patience: Duration, key: u64, value: u64) {
         let proposer = node.node.clone();
         let mut proposing =
@@ -56,7 +57,7 @@ impl Client {
         }
     }
 
-    /// What was acknowledged before the barrier is there after it.
+    /// Checks that a write acknowledged before the read barrier is visible after it.
     async fn read(&self, node: &Running, patience: Duration) -> turmoil::Result {
         let before = self.acknowledged.lock().last().copied();
         let passed = tokio::time::timeout(patience, node.read_barrier()).await;
@@ -70,7 +71,7 @@ impl Client {
     }
 }
 
-/// One of those that say that they lead.
+/// Picks a random node that claims to lead.
 fn leader(nodes: &Mutex<Nodes>, random: &mut StdRng) -> Option<Running> {
     let nodes = nodes.lock();
     let leads = |node: &&Running| matches!(*node.leadership().borrow(), Leadership::Leading { .. });

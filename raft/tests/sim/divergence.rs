@@ -1,5 +1,5 @@
-//! Replicas whose state differs in one bit: it is found, nobody reads it, and it is rebuilt, also
-//! where the power fails on the way.
+//! Checks that a replica with a flipped bit is detected and rebuilt, even if the power fails during
+//! the rebuild.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::world::{SIZE, World};
 fn until(world: &mut World, what: impl Fn(&World) -> bool) {
     let deadline = world.elapsed() + Duration::from_secs(120);
     while !what(world) {
-        assert!(world.elapsed() < deadline, "in vain");
+        assert!(world.elapsed() < deadline, "timed out");
         world.run(Duration::from_millis(10));
     }
 }
@@ -26,7 +26,7 @@ fn flipped_bit_is_found_and_mended() {
     for seed in 700..706 {
         let mut world = World::new(seed);
         let (leader, term) = world.settle();
-        // More than the log keeps, so that there are snapshots.
+        // More entries than the log retains, so that snapshots are built.
         world.write(leader, 0..150);
         let of_leader = seed % 2 == 0;
         let victim = match of_leader {
@@ -43,8 +43,8 @@ fn flipped_bit_is_found_and_mended() {
     }
 }
 
-/// Nothing else is written meanwhile, so the power fails at one write or sync of the repair after
-/// the other: of the note, of the snapshot that comes in, of the one that takes its place.
+/// With no other writes, the power fails at successive I/O operations of the repair: the quarantine
+/// marker, the download and the snapshot installation.
 #[test]
 fn power_fails_while_a_state_is_rebuilt() {
     let mut died = 0;

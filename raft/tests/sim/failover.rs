@@ -1,4 +1,5 @@
-//! Deaths of leaders, true and untrue. Time is simulated here, so what depends on it is exact.
+//! Tests failover after real and falsely detected leader deaths. Simulated time makes the timing
+//! assertions exact.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use resources::types::id::Term;
 use crate::fault_profile::Storm;
 use crate::world::World;
 
-/// The next leader is there long before the lease of the dead one ends.
+/// A new leader is elected long before the dead one's lease expires.
 #[test]
 fn death_of_a_leader_is_answered_at_once() {
     for seed in 300..310 {
@@ -27,7 +28,7 @@ fn death_of_a_leader_is_answered_at_once() {
     }
 }
 
-/// A whole machine that is gone proves nothing: connections to it hang.
+/// An unreachable host is not proof of death, since its connections just hang.
 #[test]
 fn silent_leader_is_left_to_the_election_timeout() {
     let mut world = World::new(310);
@@ -40,7 +41,7 @@ fn silent_leader_is_left_to_the_election_timeout() {
     assert_eq!((counts.found_dead, counts.fast_elections), (0, 0), "{counts:?}");
 }
 
-/// Nobody stands before the longest election timeout, and somebody within a third more.
+/// The first election starts after the longest election timeout, and within a third more.
 #[test]
 fn silent_leader_is_challenged_soon_after_the_election_timeout() {
     for seed in 312..318 {
@@ -56,8 +57,8 @@ fn silent_leader_is_challenged_soon_after_the_election_timeout() {
     }
 }
 
-/// The leader's connections end, and then its address says nothing: its machine went down after
-/// it, or a proxy stands before it.
+/// The leader's connections close but probes get no response, as when its host goes down right
+/// after it or it is behind a proxy.
 #[test]
 fn death_that_no_probe_proves_is_left_to_the_election_timeout() {
     let mut world = World::new(311);
@@ -69,7 +70,7 @@ fn death_that_no_probe_proves_is_left_to_the_election_timeout() {
     assert_eq!(world.failover(next).found_dead, 0);
 }
 
-/// One follower believes in a death that nobody else can see.
+/// Only one follower's probes report the leader as dead.
 #[test]
 fn fooled_follower_changes_nothing() {
     for seed in 320..324 {
@@ -96,8 +97,8 @@ macro_rules! seeds {
     )* };
 }
 
-// Connections are cut all the time, and most probes lie, late or at once, to some or to all.
-// Leaders come and go; every promise is kept.
+// Connections are cut constantly and most probes return false or late results. Leaders change
+// often, but all invariants must hold.
 seeds! {
     lying_storm_seed_1: 401;
     lying_storm_seed_3: 403;
@@ -106,15 +107,15 @@ seeds! {
     lying_storm_seed_6: 409;
 }
 
-/// A storm of false verdicts.
+/// Returns a fault profile with false probe results.
 pub(crate) fn lying() -> Storm {
     let (lasts, every) = (Duration::from_secs(12), Duration::from_millis(500));
     Storm { lasts, every, knocks_lie: true, ..Storm::default() }
 }
 
-/// The storms are what they say: lies depose living leaders. The first leader needs no reason
-/// and each real fault explains at most one more; what goes beyond that, the lies did. The same
-/// storms without lies stay well below: they have more faults than leaders.
+/// Validates the profile: false probe results must depose live leaders. Each real fault explains at
+/// most one leader after the first, so any further ones are due to the probes. Without false
+/// results there are more faults than leaders.
 #[test]
 fn lying_storm_seed_2() {
     let trace = World::new(402).weather(&lying()).unwrap();

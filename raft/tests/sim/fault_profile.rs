@@ -1,18 +1,18 @@
-//! The weather: what goes wrong, how often and how long.
+//! The kinds, rate and duration of the faults in a simulation.
 
 use std::time::Duration;
 
-/// What happens to the machines.
+/// The faults to inject.
 #[derive(Debug, Clone)]
 pub(crate) struct Storm {
-    /// How long things go wrong.
+    /// Duration of the fault injection.
     pub(crate) lasts: Duration,
-    /// A crash or a partition this often.
+    /// Interval between crashes or partitions.
     pub(crate) every: Duration,
-    /// Whether syncs do nothing.
+    /// Whether disks ignore fsync.
     pub(crate) disks_lie: bool,
-    /// Whether connections are cut, and knocks answered at random: wrong, late, or not at all,
-    /// on each machine in its own way.
+    /// Whether connections are cut and probes get random false or late results, independently on
+    /// each host.
     pub(crate) knocks_lie: bool,
 }
 

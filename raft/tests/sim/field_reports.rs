@@ -1,5 +1,6 @@
-//! Field reports about consensus in simulated time: F06, F13, L10 and L24. What is written
-//! on purpose is written once and must be acknowledged; a term that moves fails the test.
+//! Regression tests in simulated time for the field reports F06, F13, L10 and L24 (see
+//! `tests/field-reports.md`). Writes are not retried, so an unexpected leader change fails the
+//! test.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ fn follower_of(leader: u64) -> u64 {
     (1..=SIZE).find(|id| *id != leader).unwrap()
 }
 
-/// Rounds in which the leader acknowledges what it is given; `between` runs after each.
+/// Runs rounds of writes that the leader must acknowledge, and calls `between` after each.
 fn load(world: &mut World, leader: u64, rounds: u64, mut between: impl FnMut(&mut World, u64)) {
     for round in 0..rounds {
         world.write(leader, round * 10..round * 10 + 10);
@@ -22,13 +23,13 @@ fn load(world: &mut World, leader: u64, rounds: u64, mut between: impl FnMut(&mu
     }
 }
 
-/// The leader and its term are those of before, and nobody lacks anything.
+/// Asserts that the leader and term are unchanged and that all nodes have all writes.
 fn assert_undisturbed(mut world: World, leader: (u64, Term), what: &str) {
     assert_eq!(world.settle(), leader, "{what}");
     world.settle_whole();
 }
 
-/// F06: a leader that cannot commit acknowledges nothing, and shows nothing that it could not.
+/// F06: a leader without a quorum neither acknowledges nor exposes uncommitted writes.
 #[test]
 fn f06_leader_without_a_quorum_acknowledges_nothing() {
     for seed in 700..704 {
@@ -52,7 +53,7 @@ fn f06_leader_without_a_quorum_acknowledges_nothing() {
     }
 }
 
-/// F13: a leader that nobody hears answers no read, whatever the others write meanwhile.
+/// F13: a partitioned leader serves no linearizable read while the others accept writes.
 #[test]
 fn f13_leader_without_a_quorum_answers_no_reads() {
     for seed in 710..714 {
@@ -72,8 +73,8 @@ fn f13_leader_without_a_quorum_answers_no_reads() {
     }
 }
 
-/// L10: each leader acknowledges a write and is killed, every second one as soon as it leads.
-/// At the end all of them die at once. Nothing acknowledged is ever missing.
+/// L10: leaders are killed in turn, alternately after a write and right after their election. Then
+/// all nodes crash at once. No acknowledged write is lost.
 #[test]
 fn l10_leaders_killed_one_after_the_other_lose_nothing() {
     for seed in 720..723 {
@@ -99,7 +100,7 @@ fn l10_leaders_killed_one_after_the_other_lose_nothing() {
     }
 }
 
-/// L24: a follower that hears nobody, or that nobody hears, does not disturb its leader.
+/// L24: a follower behind a one-way partition does not disturb the leader.
 #[test]
 fn l24_member_that_is_connected_one_way_changes_no_term() {
     for (seed, is_deaf) in [(740, true), (741, false), (742, true), (743, false)] {
@@ -119,7 +120,7 @@ fn l24_member_that_is_connected_one_way_changes_no_term() {
     }
 }
 
-/// L24: nor does one that comes and goes.
+/// L24: a follower with a flapping link does not disturb the leader.
 #[test]
 fn l24_member_that_flaps_changes_no_term() {
     for seed in 750..752 {

@@ -1,4 +1,4 @@
-//! Links that are slow, deliver late, or connect only some of the nodes.
+//! Tests slow links, delayed responses and partial partitions.
 
 use std::time::Duration;
 
@@ -59,11 +59,12 @@ fn majority_elects_while_the_old_leader_reaches_one_of_it() {
     }
 }
 
-/// The leader stays, and each write and read after an idle time succeeds at the first attempt.
+/// Asserts that the leader stays, and that writes and reads after idle periods succeed at the first
+/// attempt.
 fn assert_serves(world: &mut World, what: &str) {
     let (leader, term) = world.leader().expect(what);
     for key in 0..10 {
-        // Meets the heartbeats in another phase each time.
+        // Vary the phase relative to the heartbeats.
         world.run(Duration::from_millis(1_000 + 37 * key));
         let write = world.try_write(leader, key);
         world.until(2 * SECOND, |_| write.lock().clone()).expect(what);

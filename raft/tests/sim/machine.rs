@@ -1,4 +1,4 @@
-//! One simulated machine: where it is, how its node is set up, and one life of it.
+//! The address, configuration and process of one simulated host.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ fn config(id: u64, size: u64) -> NodeConfig {
         limits: Limits {
             snapshot_entries: 100,
             kept_entries: 20,
-            // A few seconds fill a segment.
+            // Small enough that a few seconds of writes fill a segment.
             journal_bytes: 12 << 10,
             audit_interval: Duration::from_secs(1),
             ..Limits::default()
@@ -42,7 +42,7 @@ fn config(id: u64, size: u64) -> NodeConfig {
     }
 }
 
-/// One life of a machine.
+/// Runs the host's node until the host crashes.
 pub(crate) async fn run(
     (id, size): (u64, u64),
     disk: SimDisk,
@@ -61,7 +61,7 @@ pub(crate) async fn run(
             let runtime = Handle::current();
             nodes.lock().insert(id, Running { node, runtime });
         }
-        // The power failed before it was up.
+        // The power failed during startup.
         Err(_) if disk.is_off() => {}
         Err(refusal @ StartError::Wiped(_)) => fatal.note(refusal.to_string()),
         Err(refusal) => return Err(refusal.into()),

@@ -1,13 +1,17 @@
-//! Three nodes in a simulated world: the same code as in production, over simulated sockets and
-//! disks that forget unsynced writes, with crashes, partitions, and lies about who is dead.
-//! Everything follows from a seed. A failing seed is run again with
-//! `HOLDFAST_SIM_SEED=<seed> cargo test -p holdfast-raft --test sim -- replay --nocapture`, and
-//! with `HOLDFAST_SIM_LIES=1` if it is a seed of `failover.rs`.
+//! Deterministic simulation of a Raft cluster. The production code runs over simulated sockets and
+//! disks, with crashes, lost unsynced writes, partitions and false probe results.
 //!
-//! Reading order: `storm.rs`, `world.rs` (the machines and what happens to them), `machine.rs`,
-//! `checks.rs` (what must hold), `client.rs`, `network.rs`, `failover.rs`, `wiped.rs`,
-//! `links.rs`, `reports.rs`, `divergence.rs`.
-#![allow(clippy::unwrap_used, reason = "an assumption that fails ends the test")]
+//! Every run is determined by its seed. Replay one with `HOLDFAST_SIM_SEED=<seed> cargo test -p
+//! holdfast-raft --test sim -- replay --nocapture`, adding `HOLDFAST_SIM_LIES=1` for a seed of
+//! `failover.rs`.
+//!
+//! - `world/`: the simulated cluster and fault injection
+//! - `fault_profile.rs`: the kinds and rate of faults
+//! - `machine.rs`, `network.rs`: one host and its sockets
+//! - `client.rs`: the workload
+//! - `checks.rs`: the invariants
+//! - the other files: scenarios by topic
+#![allow(clippy::unwrap_used, reason = "a failed unwrap should fail the test")]
 
 mod checks;
 mod client;
@@ -31,9 +35,9 @@ use std::time::Duration;
 use fault_profile::Storm;
 use world::World;
 
-/// Names the seed for the process that a test starts.
+/// Environment variable with the seed for `replay`.
 const SEED: &str = "HOLDFAST_SIM_SEED";
-/// Makes its storm one of false verdicts.
+/// Environment variable that makes `replay` falsify probe results.
 const LIES: &str = "HOLDFAST_SIM_LIES";
 
 macro_rules! seeds {
@@ -56,7 +60,7 @@ seeds! {
     storm_seed_8: 8;
 }
 
-/// Pre-votes keep a node that was cut off from disturbing the leader when it comes back.
+/// Pre-vote keeps a partitioned node from deposing the leader when it reconnects.
 #[test]
 fn isolated_follower_does_not_depose_the_leader() {
     for seed in 100..102 {
@@ -71,7 +75,7 @@ fn isolated_follower_does_not_depose_the_leader() {
     }
 }
 
-/// A leader that is cut off from the others loses its office, and the others elect.
+/// A partitioned leader is replaced, and follows the new one after the partition heals.
 #[test]
 fn isolated_leader_is_replaced_and_comes_back_as_follower() {
     let mut world = World::new(200);
@@ -83,8 +87,7 @@ fn isolated_leader_is_replaced_and_comes_back_as_follower() {
     assert_eq!(world.settle(), (next, next_term));
 }
 
-/// The simulator must see what it is there for: with disks that only pretend to sync, some of
-/// these storms break a promise.
+/// Validates the simulator: with disks that ignore fsync, some seed must violate an invariant.
 #[test]
 fn disks_that_lie_are_noticed() {
     let storm = Storm { disks_lie: true, ..Storm::default() };
@@ -95,8 +98,8 @@ fn disks_that_lie_are_noticed() {
     assert!(noticed);
 }
 
-/// The same seed in two processes leaves the same trace: no clock, hash order, thread or
-/// foreign random number decides anything.
+/// The same seed gives the same trace in two processes, so nothing depends on wall time, hash
+/// order, threads or unseeded randomness.
 #[test]
 fn same_seed_same_trace() {
     let start = |seed: u64, lies: bool| {
@@ -129,7 +132,7 @@ fn same_seed_same_trace() {
     }
 }
 
-/// Runs the seed that the environment names, seed 1 without one, and prints its trace.
+/// Runs the seed from the environment, or seed 1, and prints its trace.
 #[test]
 fn replay() {
     let seed = std::env::var(SEED).map_or(1, |seed| seed.parse().unwrap());

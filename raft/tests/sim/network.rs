@@ -1,4 +1,4 @@
-//! Simulated sockets.
+//! Implements `Network` on turmoil's simulated TCP.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,12 +10,11 @@ use parking_lot::Mutex;
 use raft::adapter::env::{BoxFuture, Listener, Network, Socket};
 use turmoil::net::{TcpListener, TcpStream};
 
-/// Addresses at which a process died while its machine lives. The simulator itself delivers
-/// nothing to a host without software, so that a connection there would hang; a living machine
-/// refuses it.
+/// Addresses whose process died while the host is up. turmoil would let a connection to them hang,
+/// whereas a real host refuses it.
 pub(crate) type Refusing = Arc<Mutex<BTreeSet<String>>>;
 
-/// The network of the simulated host that runs the caller.
+/// The network of the current simulated host.
 #[derive(Debug, Clone)]
 pub(crate) struct SimNetwork {
     pub(crate) refusing: Refusing,

@@ -1,5 +1,5 @@
-//! Snapshots whose sender or receiver dies on the way. Nothing is replaced before the whole is
-//! there and checked, and the next attempt begins anew.
+//! Tests snapshot transfers whose sender or receiver dies. No state may be replaced before the
+//! whole snapshot is received and verified.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use resources::types::id::LogIndex;
 
 use crate::world::{SIZE, World};
 
-/// A follower that lacks what the leader's log no longer holds.
+/// Builds a cluster with a follower that needs entries which the leader has purged.
 fn behind(seed: u64) -> (World, u64, u64) {
     let mut world = World::new(seed);
     let (leader, _) = world.settle();
@@ -16,17 +16,17 @@ fn behind(seed: u64) -> (World, u64, u64) {
     world.isolate(follower);
     world.write(leader, 10..200);
     let had = world.status(follower).unwrap().last_log;
-    // Not before the leader has noticed that the follower does not listen.
+    // The leader purges only after it has noticed that the follower is unreachable.
     while world.status(leader).unwrap().purged <= had {
         world.run(Duration::from_millis(10));
     }
     (world, leader, follower)
 }
 
-/// Also the log is purged while the stream to the follower, which hangs, still wants its entries:
-/// without a check it would get what is left of them, as if nothing was missing.
+/// Fails the receiver's power at successive I/O operations of the installation.
 ///
-/// The power of the receiver fails at one write or sync of the installation after the other.
+/// This also covers purging the log under a stalled replication stream, which without a check would
+/// send the remaining entries as if there were no gap.
 #[test]
 fn receiver_dies_at_any_step() {
     let mut died = 0;
@@ -48,7 +48,7 @@ fn receiver_dies_at_any_step() {
     assert!(died > 5, "{died} deaths");
 }
 
-/// The sender dies while the snapshot is on its way, or just after.
+/// The sender dies during the transfer, or just after it.
 #[test]
 fn sender_dies_on_the_way() {
     for pause in 0..4 {

@@ -1,11 +1,11 @@
-//! Machines that lose their disk at the worst moment.
+//! Tests hosts that lose their disk at the worst moment.
 
 use std::time::Duration;
 
 use crate::world::{SIZE, World};
 
-/// The leader dies while a follower comes back without its disk. The vote of that one could
-/// elect a node that lacks what the leader acknowledged.
+/// The leader dies while a follower returns with an empty disk. That follower's vote could elect a
+/// node that lacks acknowledged entries.
 #[test]
 fn wiped_disk_elects_nobody() {
     for seed in 500..505 {
@@ -29,8 +29,8 @@ fn wiped_disk_elects_nobody() {
     }
 }
 
-/// Two of three lose their disks while the third is away. They cannot tell, and wait; when it
-/// returns, they learn.
+/// Two of three nodes are wiped while the third is down. They wait, and detect the wipe when it
+/// returns.
 #[test]
 fn wiped_majority_forms_no_cluster() {
     let mut world = World::new(510);

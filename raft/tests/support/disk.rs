@@ -1,4 +1,4 @@
-//! A disk in memory that forgets what was not synced, and fails when it is told to.
+//! An in-memory disk that loses unsynced writes on a power failure and supports fault injection.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,14 +11,14 @@ use raft::adapter::env::{Disk, File, OpenError};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// The disk of one machine. It outlives the processes that use it.
+/// The disk of one host. It outlives the processes that use it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SimDisk(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
     files: BTreeMap<PathBuf, Image>,
-    /// Handles of an earlier epoch belong to a process that is dead.
+    /// Incremented by each power cut, which invalidates the open handles.
     epoch: u64,
     operations: u64,
     syncs: u64,
@@ -46,7 +46,7 @@ enum Write {
 }
 
 impl Write {
-    /// The parts that a disk writes whole or not at all.
+    /// Splits the write into sectors, each of which is written atomically.
     fn sectors(self) -> Vec<Self> {
         const SECTOR: usize = 512;
         let Self::Data { mut offset, bytes } = self else { return vec![self] };
@@ -75,50 +75,50 @@ impl Write {
 }
 
 impl SimDisk {
-    /// Lets commits take up to 5 ms of simulated time, as `seed` says.
+    /// Gives commits a random latency of up to 5 ms of simulated time.
     pub(crate) fn slow(self, seed: u64) -> Self {
         self.0.lock().latency = Some(StdRng::seed_from_u64(seed));
         self
     }
 
-    /// Lets nodes that start find syncs this slow.
+    /// Sets the fsync latency that a starting node measures.
     pub(crate) fn syncs_take(&self, time: Duration) {
         self.0.lock().known_sync = time;
     }
 
-    /// Lets the n-th write, change of length or sync fail, and no other.
+    /// Makes only the n-th write, resize or sync fail.
     pub(crate) fn fail_at(&self, n: u64) {
         self.0.lock().fails_at = Some(n);
     }
 
-    /// Whether an operation has failed.
+    /// Returns whether an injected error has occurred.
     pub(crate) fn has_failed(&self) -> bool {
         self.0.lock().has_failed
     }
 
-    /// Lets the power fail in the middle of things: after `operations` more writes, changes of
-    /// length and syncs, nothing works until the disk is [cut](Self::cut).
+    /// Schedules a power failure after `operations` more writes, resizes or syncs. All I/O then
+    /// fails until `cut_power` is called.
     pub(crate) fn trip_in(&self, operations: u64) {
         self.0.lock().trips_in = Some(operations);
     }
 
-    /// Takes [`Self::trip_in`] back if the power has not failed yet.
+    /// Cancels a scheduled power failure.
     pub(crate) fn mend(&self) {
         self.0.lock().trips_in = None;
     }
 
-    /// Whether the power has failed.
+    /// Returns whether the power has failed.
     pub(crate) fn is_off(&self) -> bool {
         self.0.lock().is_off
     }
 
-    /// From now on syncs do nothing: the fault that a simulation must be able to see.
+    /// Makes fsync a no-op, to check that the simulation detects lost writes.
     pub(crate) fn lie(&self) {
         self.0.lock().lies = true;
     }
 
-    /// The power goes. Each sector of each unsynced write survives or not, as `seed` says; whoever
-    /// still holds a file gets errors.
+    /// Simulates a power cut. Each sector of each unsynced write survives at random, and open
+    /// handles return errors.
     pub(crate) fn cut(&self, seed: u64) {
         let mut random = StdRng::seed_from_u64(seed);
         let mut guard = self.0.lock();
@@ -126,7 +126,7 @@ impl SimDisk {
         for image in state.files.values_mut() {
             let sectors = std::mem::take(&mut image.unsynced).into_iter().flat_map(Write::sectors);
             for write in sectors {
-                // Lengths are kept: a database that sees its file cut needs no luck to notice.
+                // Always keep length changes: a truncated database is trivial to detect.
                 if matches!(write, Write::Length(_)) || random.random_bool(0.5) {
                     write.apply(&mut image.durable);
                 } else {
@@ -141,13 +141,13 @@ impl SimDisk {
         state.is_off = false;
     }
 
-    /// Everything that is durable.
+    /// Returns the durable contents of all files.
     pub(crate) fn image(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let state = self.0.lock();
         state.files.iter().map(|(path, file)| (path.clone(), file.durable.clone())).collect()
     }
 
-    /// A copy takes the place of everything; whoever still holds a file gets errors.
+    /// Replaces all files with an earlier image. Open handles return errors.
     pub(crate) fn put_back(&self, image: BTreeMap<PathBuf, Vec<u8>>) {
         let file = |durable: Vec<u8>| {
             let (current, unsynced) = (durable.clone(), Vec::new());
@@ -158,14 +158,14 @@ impl SimDisk {
         state.epoch += 1;
     }
 
-    /// Another disk takes its place: nothing of what was written is there any more.
+    /// Erases all files, as a disk replacement does.
     pub(crate) fn wipe(&self) {
         let mut state = self.0.lock();
         state.files.clear();
         state.epoch += 1;
     }
 
-    /// Syncs and lost writes, for traces.
+    /// Returns the number of syncs and of lost sector writes, for traces.
     pub(crate) fn counts(&self) -> (u64, u64) {
         let state = self.0.lock();
         (state.syncs, state.lost)
@@ -224,7 +224,7 @@ impl Handle {
         f(&mut state, &self.path)
     }
 
-    /// As `with`, for what may fail on command.
+    /// Like `with`, for operations that are subject to fault injection.
     fn change<T>(&self, f: impl FnOnce(&mut Image) -> T) -> io::Result<T> {
         self.with(|state, path| {
             state.operations += 1;

@@ -1,4 +1,4 @@
-//! A network that cuts connections, falls silent, and lies about who listens where.
+//! A network wrapper that can cut connections, pause all traffic and falsify probe results.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,13 +15,13 @@ use rand::{Rng, SeedableRng};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-/// The network of one node, with the node's faults.
+/// One node's network with its injected faults.
 pub(crate) struct Faulty {
     inner: Arc<dyn Network>,
     faults: Arc<Faults>,
 }
 
-/// What goes wrong at one node. Outlives its processes.
+/// The faults of one node. They persist across its restarts.
 #[derive(Default)]
 pub(crate) struct Faults(Mutex<State>);
 
@@ -30,43 +30,42 @@ struct State {
     cut: CancellationToken,
     is_silent: bool,
     silenced: Vec<Waker>,
-    /// Addresses whose answers are read in spite of the silence.
+    /// Addresses whose responses are delivered during a pause.
     heard: BTreeSet<String>,
     knocks: Knocks,
     lies: u64,
 }
 
-/// What a node hears when it knocks at an address to learn whether anybody listens.
+/// The behaviour of a node's probes.
 #[derive(Default)]
 enum Knocks {
     #[default]
     Honest,
     Refused,
-    /// By nothing, as by a machine that is gone.
+    /// No response, as from a host that is down.
     Unanswered,
-    /// Now the truth, now a lie, now nothing, and often late.
+    /// True, false or missing results at random, often delayed.
     Random(Box<StdRng>),
 }
 
-/// One answer to a knock.
+/// The delay and injected error of one probe.
 struct Answer {
     delay: Duration,
     lie: Option<io::ErrorKind>,
 }
 
 impl Faults {
-    /// Ends every connection that was accepted so far.
+    /// Closes every connection accepted so far.
     pub(crate) fn cut(&self) {
         std::mem::take(&mut self.0.lock().cut).cancel();
     }
 
-    /// Nothing is read, written or accepted any more, and nothing is closed: what the peers of a
-    /// stopped process see.
+    /// Pauses reads, writes and accepts without closing anything, like a stopped process.
     pub(crate) fn fall_silent(&self) {
         self.0.lock().is_silent = true;
     }
 
-    /// What was silent goes on where it stood.
+    /// Resumes paused traffic.
     pub(crate) fn speak(&self) {
         let mut state = self.0.lock();
         state.is_silent = false;
@@ -76,7 +75,7 @@ impl Faults {
         silenced.into_iter().for_each(Waker::wake);
     }
 
-    /// A silent node reads the answers on its own connections to `address`, and nothing else.
+    /// Lets a paused node read the responses on its outgoing connections to `address`.
     pub(crate) fn hear_answers_of(&self, address: String) {
         let mut state = self.0.lock();
         state.heard.insert(address);
@@ -85,27 +84,27 @@ impl Faults {
         silenced.into_iter().for_each(Waker::wake);
     }
 
-    /// Knocks find that nobody listens, whoever does.
+    /// Makes every probe fail with `ConnectionRefused`.
     pub(crate) fn refuse_knocks(&self) {
         self.0.lock().knocks = Knocks::Refused;
     }
 
-    /// No knock is answered.
+    /// Makes every probe hang.
     pub(crate) fn ignore_knocks(&self) {
         self.0.lock().knocks = Knocks::Unanswered;
     }
 
-    /// Knocks are answered at random.
+    /// Gives probes random results.
     pub(crate) fn lie_at_random(&self, seed: u64) {
         self.0.lock().knocks = Knocks::Random(Box::new(StdRng::seed_from_u64(seed)));
     }
 
-    /// Knocks are answered truly.
+    /// Gives probes their true results again.
     pub(crate) fn be_honest(&self) {
         self.0.lock().knocks = Knocks::Honest;
     }
 
-    /// Lies that were told.
+    /// Returns the number of falsified probe results.
     pub(crate) fn lies(&self) -> u64 {
         self.0.lock().lies
     }

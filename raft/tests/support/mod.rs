@@ -1,5 +1,6 @@
-//! What the tests of this crate share: a machine, a simulated disk, a network with faults, a
-//! recorder of fatal errors. Disk, network and recorder serve the simulation of whole clusters too.
+//! Shared test support: a state machine, simulated and stalling disks, a faulty network and a
+//! recorder of fatal errors. The whole-cluster simulation in `tests/sim/` also uses the simulated
+//! disk, the network and the recorder.
 
 pub(crate) mod disk;
 pub(crate) mod faulty;

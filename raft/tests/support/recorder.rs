@@ -1,4 +1,4 @@
-//! Writes fatal errors down instead of ending the process.
+//! A fatal hook that records errors instead of ending the process.
 
 use std::sync::Arc;
 
@@ -6,22 +6,22 @@ use parking_lot::Mutex;
 use raft::FatalError;
 use raft::adapter::env::FatalHook;
 
-/// What was fatal to the processes of one machine.
+/// The fatal errors of one host's processes.
 #[derive(Clone, Default)]
 pub(crate) struct Recorder(Arc<Mutex<Vec<String>>>);
 
 impl Recorder {
-    /// Writes something down as fatal.
+    /// Records an error.
     pub(crate) fn note(&self, error: String) {
         self.0.lock().push(error);
     }
 
-    /// What was fatal so far does not count any more.
+    /// Clears the recorded errors.
     pub(crate) fn forget(&self) {
         self.0.lock().clear();
     }
 
-    /// What was fatal so far.
+    /// Returns the recorded errors.
     pub(crate) fn seen(&self) -> Vec<String> {
         self.0.lock().clone()
     }

@@ -1,4 +1,4 @@
-//! A map of numbers as the replicated machine.
+//! A key-value map of numbers, used as the state machine in tests.
 
 use std::collections::BTreeMap;
 
@@ -7,17 +7,17 @@ use resources::types::id::LogIndex;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Keys and values, and where each key was written.
+/// Maps each key to its value and the log index that wrote it.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Register(BTreeMap<u64, (u64, LogIndex)>);
 
 impl Register {
-    /// The value and the position of its entry.
+    /// Returns the value and the index of its entry.
     pub(crate) fn get(&self, key: u64) -> Option<(u64, LogIndex)> {
         self.0.get(&key).copied()
     }
 
-    /// One bit of a value is another one.
+    /// Flips one bit of a value.
     pub(crate) fn flip(&mut self, key: u64) {
         self.0.get_mut(&key).unwrap().0 ^= 1;
     }
@@ -40,7 +40,7 @@ pub(crate) struct Put {
     pub(crate) padding: String,
 }
 
-/// The value before.
+/// The previous value of the key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replaced(pub(crate) Option<u64>);
 
@@ -93,12 +93,12 @@ impl Machine for Register {
     }
 }
 
-/// A batch with one write.
+/// Returns a batch with one write.
 pub(crate) fn put(key: u64, value: u64) -> Batch<Put> {
     padded(key, value, 0)
 }
 
-/// A batch with one write of about this many bytes.
+/// Returns a batch with one write of about `bytes` bytes.
 pub(crate) fn padded(key: u64, value: u64, bytes: usize) -> Batch<Put> {
     let at = Timestamp::from_nanos(key);
     Batch { at, wall: at, commands: vec![Put { key, value, padding: "x".repeat(bytes) }] }

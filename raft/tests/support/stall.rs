@@ -1,4 +1,4 @@
-//! A disk whose syncs do not return until a test lets them.
+//! A disk wrapper whose fsyncs block, and whose free space changes, under a test's control.
 
 use std::io;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::{Condvar, Mutex};
 use raft::adapter::env::{Disk, File, OpenError};
 
-/// Closed, it holds up every sync.
+/// Blocks every fsync while it is closed.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     is_closed: Mutex<bool>,
@@ -16,18 +16,18 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    /// From now on no sync returns.
+    /// Blocks all further fsyncs.
     pub(crate) fn close(&self) {
         *self.is_closed.lock() = true;
     }
 
-    /// All syncs go on.
+    /// Unblocks all fsyncs.
     pub(crate) fn open(&self) {
         *self.is_closed.lock() = false;
         self.opened.notify_all();
     }
 
-    /// From now on so much room is left.
+    /// Overrides the free space that the disk reports.
     pub(crate) fn leave(&self, free_bytes: u64) {
         *self.free_bytes.lock() = Some(free_bytes);
     }
@@ -40,7 +40,7 @@ impl Gate {
     }
 }
 
-/// Another disk behind a gate.
+/// A disk whose fsyncs pass through a gate.
 pub(crate) struct Stalling<D> {
     pub(crate) disk: D,
     pub(crate) gate: Arc<Gate>,

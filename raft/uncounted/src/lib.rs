@@ -1,33 +1,33 @@
-//! What openraft gets in the place of the crate `base2histogram`: histograms that count nothing.
+//! A no-op replacement for the `base2histogram` crate, which openraft depends on.
 //!
-//! openraft fills histograms even without its feature `runtime-stats`, which alone can read them
-//! and is off here. The first one makes the tables for all sixteen widths of buckets: 25 MiB, as
-//! much as a whole idle master may take. This crate goes, with its line under `[patch]`, once
-//! either library does without that. No metric of ours comes from here.
+//! openraft fills histograms even without its `runtime-stats` feature, which is the only way to
+//! read them and is disabled here. The first histogram allocates tables for all sixteen bucket
+//! widths: 25 MiB, the whole memory budget of an idle master. Remove this crate and its `[patch]`
+//! entry once either library avoids that. No Holdfast metric depends on it.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Forgets what it is told.
+/// A histogram that discards all samples.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Histogram<T = ()>(PhantomData<T>);
 
 impl<T> Histogram<T> {
-    /// An empty one, which it stays.
+    /// Creates an empty histogram.
     pub const fn new() -> Self {
         Self(PhantomData)
     }
-    /// Forgets a value.
+    /// Discards a sample.
     pub const fn record(&mut self, _value: u64) {}
-    /// Forgets a value that was seen several times.
+    /// Discards a repeated sample.
     pub const fn record_n(&mut self, _value: u64, _count: u64) {}
-    /// Those of no samples.
+    /// Returns all-zero statistics.
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats::default()
     }
 }
 
-/// The percentiles that openraft names.
+/// The percentiles that openraft refers to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "all are 0")]
 pub struct PercentileStats {
@@ -44,16 +44,16 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// The picture of no samples.
+/// A chart that is always empty.
 #[derive(Debug, Default)]
 pub struct AsciiChart;
 
 impl AsciiChart {
-    /// An empty one, which it stays.
+    /// Creates an empty chart.
     pub const fn new() -> Self {
         Self
     }
-    /// Leaves a histogram out.
+    /// Discards a histogram.
     pub const fn add(self, _name: &str, _histogram: Histogram) -> Self {
         self
     }

@@ -1,7 +1,10 @@
-//! Everything through which a node touches the world: disk, sockets, threads, and what happens
-//! on a fatal error. Time is tokio's, which a simulation pauses; randomness is in `runtime.rs`.
-//! Must not know what is written or sent. Next: `env/os.rs` for the real thing, `env/tls.rs` for
-//! sockets that strangers cannot read.
+//! Traits for a node's disk, network, threads and fatal error handling, so that simulations can
+//! replace them. Time comes from tokio, which a simulation pauses, and randomness from
+//! `runtime.rs`.
+//!
+//! - `os.rs`: the operating system's implementations
+//! - `tls.rs`: a network with mutual TLS
+//! - `permissions.rs`: file modes of the work directory
 
 mod os;
 mod permissions;
@@ -38,181 +41,182 @@ pub trait Network: Send + Sync + 'static {
     /// # Errors
     /// `AddrInUse` when another socket has it.
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
-    /// Connects to `address` (`host:port`), without delaying small writes.
+    /// Connects to `address` (`host:port`) with `TCP_NODELAY`.
     ///
     /// # Errors
-    /// Whatever the network says.
+    /// Any network error.
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>>;
-    /// Connects in order to learn whether anybody listens there. For the real network that is
-    /// the same; a simulation may answer late, or lie.
+    /// Connects only to probe whether a process listens at `address`. On a real network this is
+    /// `connect`; a simulation may delay or falsify the result.
     ///
     /// # Errors
-    /// `ConnectionRefused` when nobody listens, which counts as the death of the process.
+    /// `ConnectionRefused` if nothing listens, which is taken as proof that the process died.
     fn knock(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
         self.connect(address)
     }
 }
 
-/// Gives the peer addresses (`host:port`) of the masters.
+/// A function that returns the peer addresses (`host:port`) of the known masters.
 pub type Addresses = dyn Fn() -> Vec<String> + Send + Sync;
 
 /// A connection from another master.
 pub struct Accepted {
-    /// Its bytes.
+    /// The connection's byte stream.
     pub socket: Box<dyn Socket>,
-    /// Whether the caller is a master that this node knows. Another one takes no part in consensus.
+    /// Whether the caller is a known master. Unknown callers cannot take part in consensus.
     pub is_known: bool,
 }
 
 /// Accepts byte streams.
 pub trait Listener: Send + Sync + 'static {
-    /// Waits for the next peer. Sockets come without delay of small writes: with it an answer
-    /// waits for the peer's acknowledgement timer (measured: 41 instead of 2,000 writes a second).
+    /// Waits for the next connection. The socket must have `TCP_NODELAY`, or responses wait for the
+    /// peer's delayed ACK (measured: 41 instead of 2,000 writes a second).
     ///
     /// # Errors
-    /// Whatever the system says; the caller goes on accepting.
+    /// Any I/O error. The caller keeps accepting.
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Socket>>>;
-    /// As [`Self::accept`]. A listener that authenticates its peers also checks that the caller's
-    /// certificate is for the host of one of the addresses that `known` gives at that moment.
+    /// Like [`Self::accept`]. A listener that authenticates peers also checks that the caller's
+    /// certificate matches the host of an address that `known` currently returns.
     ///
     /// # Errors
-    /// As [`Self::accept`].
+    /// See [`Self::accept`].
     fn accept_known<'a>(&'a self, _known: &'a Addresses) -> BoxFuture<'a, io::Result<Accepted>> {
         Box::pin(async move { Ok(Accepted { socket: self.accept().await?, is_known: true }) })
     }
-    /// The bound address.
+    /// Returns the bound address.
     ///
     /// # Errors
-    /// Whatever the system says.
+    /// Any I/O error.
     fn local_address(&self) -> io::Result<SocketAddr>;
 }
 
 /// Opens files.
 pub trait Disk: Send + Sync + 'static {
-    /// Makes a directory and its parents, durably, and closes it to other users.
+    /// Durably creates a directory and its parents, and restricts it to the owner.
     ///
     /// # Errors
-    /// Whatever the system says.
+    /// Any I/O error.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Whether there is a file with any content.
+    /// Returns whether the file exists and is not empty.
     ///
     /// # Errors
-    /// Whatever the system says.
+    /// Any I/O error.
     fn holds_data(&self, path: &Path) -> io::Result<bool>;
-    /// Opens a file for this process alone, making it if there is none.
+    /// Opens a file with an exclusive lock, creating it if needed.
     ///
     /// # Errors
-    /// [`OpenError`].
+    /// See [`OpenError`].
     fn open(&self, path: &Path) -> Result<Box<dyn File>, OpenError>;
-    /// Gives a file another name, durably. The file is not open.
+    /// Durably renames a file that is not open.
     ///
     /// # Errors
-    /// Whatever the system says.
+    /// Any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file. A power cut may bring it back.
+    /// Removes a file. The removal is not durable: a power failure may undo it.
     ///
     /// # Errors
-    /// Whatever the system says.
+    /// Any I/O error.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Bytes that may still be written below `dir`, where that is known.
+    /// Returns the free bytes of the file system of `dir`, if known.
     ///
     /// # Errors
-    /// Whatever the system says.
+    /// Any I/O error.
     fn free_bytes(&self, _dir: &Path) -> io::Result<Option<u64>> {
         Ok(None)
     }
-    /// Makes a file of that many bytes which nobody reads, so that they stay free for others.
+    /// Preallocates a file of the given size, to keep that space in reserve.
     ///
     /// # Errors
-    /// Whatever the system says; what was made of it is gone.
+    /// Any I/O error. A partly allocated file is removed.
     fn reserve(&self, _path: &Path, _bytes: u64) -> io::Result<()> {
         Ok(())
     }
-    /// Time that passes before a commit. Real disks take their own time; a simulated one says
-    /// here how long, since its calls return at once.
+    /// Returns the delay to add before a commit. Zero for real disks; a simulated disk returns from
+    /// its calls at once and reports its latency here.
     fn latency(&self) -> Duration {
         Duration::ZERO
     }
-    /// Time of one small synced write, where it is known. Real disks are measured at each start.
+    /// Returns the duration of a small synced write, if known. Real disks are measured at each
+    /// start.
     fn known_sync(&self) -> Option<Duration> {
         None
     }
 }
 
-/// Why a file was not opened.
+/// Failure to open a file.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// Another process has it.
+    /// Another process holds the lock.
     #[error("in use by another process")]
     InUse,
-    /// Whatever the system says.
+    /// Any other I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// A file with positioned access. What was written is durable after the next `sync_data`.
-#[expect(clippy::len_without_is_empty, reason = "a file's length is a number, not a question")]
+/// A file with positional reads and writes. Writes are durable after the next `sync_data`.
+#[expect(clippy::len_without_is_empty, reason = "callers only need the length")]
 pub trait File: Debug + Send + Sync + 'static {
-    /// Length in bytes.
+    /// Returns the length in bytes.
     ///
     /// # Errors
-    /// Whatever the system says.
+    /// Any I/O error.
     fn len(&self) -> io::Result<u64>;
     /// Fills `out` from `offset`.
     ///
     /// # Errors
     /// `UnexpectedEof` past the end.
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
-    /// Cuts or extends the file; new bytes are zero.
+    /// Truncates the file or extends it with zeros.
     ///
     /// # Errors
-    /// Whatever the system says.
+    /// Any I/O error.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Makes everything written so far durable.
+    /// Makes all previous writes durable.
     ///
     /// # Errors
-    /// Whatever the system says; after that nothing about unsynced writes is known.
+    /// Any I/O error, after which the state of unsynced writes is unknown.
     fn sync_data(&self) -> io::Result<()>;
     /// Writes `data` at `offset`.
     ///
     /// # Errors
-    /// Whatever the system says.
+    /// Any I/O error.
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()>;
 }
 
-/// Runs what must not run on the threads of the async runtime.
+/// Runs blocking work outside the async runtime's threads.
 pub trait Executor: Send + Sync + 'static {
-    /// Starts the log's writer, which blocks while it syncs.
+    /// Starts a log writer, which blocks during fsync.
     ///
     /// # Errors
-    /// When no thread can be made.
+    /// Fails if no thread can be created.
     fn spawn_writer(&self, name: &str, writer: BoxFuture<'static, ()>) -> io::Result<()>;
     /// Runs a job that may take long, and waits for it.
     fn blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 }
 
-/// What to do when this process can no longer keep its promises.
+/// Handles errors after which the node cannot continue safely.
 pub trait FatalHook: Send + Sync + 'static {
-    /// The real hook does not return. Where one does, the node answers every caller with an
-    /// error and promises nothing more.
+    /// Reports a fatal error. The production hook does not return. If a hook does, the node fails
+    /// all further calls and acknowledges nothing more.
     fn fatal(&self, error: &FatalError);
 }
 
-/// The world of one node.
+/// The I/O dependencies of a node.
 #[derive(Clone)]
 pub struct Environment {
-    /// Sockets.
+    /// Connects to peers and accepts their connections.
     pub network: Arc<dyn Network>,
-    /// Files.
+    /// Opens and manages files.
     pub disk: Arc<dyn Disk>,
-    /// Threads.
+    /// Runs blocking work.
     pub executor: Arc<dyn Executor>,
-    /// The last resort.
+    /// Handles fatal errors.
     pub fatal: Arc<dyn FatalHook>,
 }
 
 impl Environment {
-    /// The real world: the system's files, sockets and threads; a fatal error aborts.
+    /// Returns the operating system's files, sockets and threads. A fatal error ends the process.
     #[must_use]
     pub fn os() -> Self {
         Self {
@@ -224,8 +228,8 @@ impl Environment {
     }
 }
 
-/// Runs everything as tasks of the current runtime, for simulations: deterministic, and it
-/// vanishes with the simulated host.
+/// An executor for simulations that runs everything as tasks of the current runtime. It is
+/// deterministic, and its tasks end with the simulated host.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct InTasks;
 

@@ -1,5 +1,4 @@
-//! The real world: files with locks, TCP sockets, OS threads, abort. Must not know what is
-//! written or sent.
+//! The production environment: locked files, TCP sockets, OS threads and process exit.
 
 use std::fs::{self, DirBuilder, File as OsFile, OpenOptions, TryLockError};
 use std::io;
@@ -64,7 +63,7 @@ impl Disk for OsDisk {
         if dir.is_dir() {
             return permissions::restrict(dir);
         }
-        // Parents may be shared, and keep the usual mode.
+        // Parent directories may be shared, so they keep the default mode.
         dir.parent().map_or(Ok(()), fs::create_dir_all)?;
         DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(dir)?;
         sync_parent(dir)
@@ -85,7 +84,7 @@ impl Disk for OsDisk {
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }
         if is_new {
-            // Without this a power cut could take the name away from a synced file.
+            // Otherwise a power failure could lose the directory entry of a synced file.
             sync_parent(path)?;
         }
         Ok(Box::new(LockedFile(file)))
@@ -124,7 +123,7 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The lock goes with the descriptor.
+/// A file whose lock is released when it is closed.
 #[derive(Debug)]
 struct LockedFile(OsFile);
 
@@ -146,7 +145,7 @@ impl File for LockedFile {
     }
 }
 
-/// OS threads.
+/// Runs blocking work on OS threads.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OsThreads;
 
@@ -168,31 +167,31 @@ impl Executor for OsThreads {
     }
 }
 
-/// Ends the process at once, so that its peers see its sockets close and elect another leader:
-/// by an abort, with status 1 where the operator started it with the wrong directory, or with
-/// status 0 when it was removed.
+/// Ends the process at once, so that peers see its sockets close and elect another leader. Exits
+/// with status 1 for a wrong directory or an outdated build, with status 0 after removal from the
+/// cluster, and aborts otherwise.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AbortProcess;
 
 impl FatalHook for AbortProcess {
     fn fatal(&self, error: &FatalError) {
         if let FatalError::Wiped(wiped) = error {
-            // A mistake of configuration, not of this process.
+            // An operator error, not a crash.
             tracing::error!("{wiped}");
             std::process::exit(1);
         }
         if let FatalError::Removed { .. } = error {
-            // The operator asked for it, and no service manager should start it again.
+            // The removal was requested, so a service manager should not restart the process.
             tracing::warn!("{error}");
             std::process::exit(0);
         }
         if let FatalError::TooNew { .. } = error {
-            // Nothing is broken: another program can go on here.
+            // The data is intact, and a newer build can continue with it.
             tracing::error!("{error}");
             std::process::exit(1);
         }
         let cause = std::error::Error::source(error).map(ToString::to_string);
-        tracing::error!(%error, cause, "fatal: the process ends");
+        tracing::error!(%error, cause, "fatal error; aborting the process");
         std::process::abort();
     }
 }

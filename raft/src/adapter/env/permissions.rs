@@ -1,5 +1,5 @@
-//! Closes a master's work directory to other users: the log holds tasks' secrets. Older versions
-//! left the modes to the umask.
+//! Restricts a master's work directory to its owner, because the log holds task secrets. This also
+//! fixes directories whose modes were left to the umask.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -10,7 +10,7 @@ pub(super) const FILE_MODE: u32 = 0o600;
 pub(super) const DIRECTORY_MODE: u32 = 0o700;
 const STICKY: u32 = 0o1000;
 
-/// How the names of a master's files begin.
+/// Name prefixes of a master's files.
 const OWN: [&str; 7] =
     ["raft-", "trail-", "headroom", "quarantine", "recovery", "sync-test", "dismissed"];
 
@@ -34,11 +34,12 @@ pub(super) fn restrict(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Only the owner may, and a volume of a container often belongs to another user.
+/// Sets the mode and only warns on failure: it takes ownership, and a directory mounted into a
+/// container often belongs to another user.
 fn set_mode(path: &Path, mode: u32) {
     if let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode)) {
         let path = path.display();
-        tracing::warn!(%error, "cannot close {path} to other users: set its mode to {mode:o}");
+        tracing::warn!(%error, "cannot restrict access to {path}: set its mode to {mode:o}");
     }
 }
 

@@ -1,6 +1,6 @@
-//! TCP with TLS around it. Handshakes cost milliseconds of arithmetic and wait for strangers, so
-//! they are done on other threads than those of consensus, and each connection comes over when it
-//! is ready. Must not know what is sent.
+//! TLS over TCP for peer connections. Handshakes take milliseconds of CPU and wait for untrusted
+//! clients, so they run on a separate runtime; established connections are then moved to the
+//! consensus runtime.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,14 +14,14 @@ use tokio::task::JoinSet;
 
 use super::{Accepted, Addresses, BoxFuture, Listener, Network, Socket};
 
-/// Connections that are ready and not taken yet.
+/// Maximum number of established connections waiting for `accept`.
 const READY_MAX: usize = 64;
-/// Handshakes at one time; further connections wait to be accepted.
+/// Maximum number of concurrent handshakes. Further connections wait in the backlog.
 const HANDSHAKES_MAX: usize = 256;
-/// Pause after a failed accept: a process out of descriptors would spin otherwise.
+/// Pause after a failed accept, so that a process without free descriptors does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A connection after its handshake, and where it comes from.
+/// An established connection and its remote address.
 type Ready = (Parked, SocketAddr);
 
 /// TCP of the operating system, with TLS.
@@ -33,9 +33,9 @@ pub struct TlsNetwork {
 }
 
 impl TlsNetwork {
-    /// Connections under this identity, with handshakes on the `threads` of another runtime.
-    /// Where its authority `signs_only_masters`, a caller with an unknown name is handed over as
-    /// unknown. Otherwise it may be an agent, and its connection is closed.
+    /// Creates a network that runs its handshakes on `threads`. If the certificate authority
+    /// `signs_only_masters`, a caller with an unknown name is accepted and marked as unknown.
+    /// Otherwise it could be an agent, and its connection is closed.
     #[must_use]
     pub fn new(tls: Tls, signs_only_masters: bool, threads: Handle) -> Self {
         Self { tls, signs_only_masters, threads }
@@ -78,7 +78,7 @@ impl Network for TlsNetwork {
     }
 }
 
-/// Runs a job on another runtime, for as long as its outcome is waited for.
+/// Runs a job on another runtime. Dropping the future cancels the job.
 async fn elsewhere<T: Send + 'static>(
     threads: &Handle,
     job: impl Future<Output = io::Result<T>> + Send + 'static,
@@ -95,14 +95,14 @@ async fn elsewhere<T: Send + 'static>(
 async fn accept(listener: TcpListener, tls: Tls, ready: mpsc::Sender<Ready>) {
     let mut handshakes = JoinSet::new();
     loop {
-        // Each arm may be dropped: accepting and joining lose nothing when they are.
+        // All branches are cancellation safe.
         tokio::select! {
             accepted = listener.accept(), if handshakes.len() < HANDSHAKES_MAX => match accepted {
                 Ok((stream, peer)) => {
                     handshakes.spawn(shake(stream, peer, tls.clone(), ready.clone()));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a peer connection was not accepted");
+                    tracing::warn!(%error, "cannot accept a peer connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },
@@ -114,12 +114,12 @@ async fn accept(listener: TcpListener, tls: Tls, ready: mpsc::Sender<Ready>) {
 
 async fn shake(stream: TcpStream, peer: SocketAddr, tls: Tls, ready: mpsc::Sender<Ready>) {
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%peer, %error, "no TCP_NODELAY");
+        tracing::debug!(%peer, %error, "cannot set TCP_NODELAY");
     }
-    // Why there is none is told where it is known.
+    // `Tls::accept` logs the reason of a failed handshake.
     let Some(stream) = tls.accept(stream, peer).await else { return };
     match stream.park() {
-        // Nobody takes it any more when the node stops.
+        // The receiver is gone if the node is stopping.
         Ok(parked) => drop(ready.send((parked, peer)).await),
         Err(error) => tracing::debug!(%peer, %error, "connection lost"),
     }
@@ -130,7 +130,7 @@ struct TlsListener {
     signs_only_masters: bool,
     accepted: Mutex<mpsc::Receiver<Ready>>,
     local_address: SocketAddr,
-    /// Ends with the listener.
+    /// The accept task, which is aborted when the listener is dropped.
     _accepting: JoinSet<()>,
 }
 

@@ -1,10 +1,9 @@
-//! The files of the trail: a ring of them, so that the oldest entries make room for the newest.
-//! Must not know who asks.
+//! Stores the audit log in a ring of files, in which the newest entries replace the oldest.
 //!
-//! Layout of a file: the line `holdfast trail 1`, then the index of its first entry (8 bytes, all
-//! numbers big endian), then entries, each after its length (4) and CRC-32 (4): its index (8), the
-//! digest before it (32), the length of its batch (4), the batch, the encoded responses. What
-//! stands behind the last whole entry was cut off and is written over.
+//! File layout, big endian: the line `holdfast trail 1`, the index of the first entry (8 bytes),
+//! then the entries. Each has its length (4), CRC-32 (4), index (8), the preceding digest (32), the
+//! length of its batch (4), the batch and the encoded responses. Bytes after the last complete
+//! entry are a torn write and are discarded.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,16 +18,16 @@ use crate::snapshot::store::Checksum;
 /// Files in the ring.
 pub(super) const COUNT: usize = 8;
 const MAGIC: &[u8] = b"holdfast trail 1\n";
-/// Length of what stands before the first entry.
+/// Length of the file header.
 const BEGIN_BYTES: usize = MAGIC.len() + 8;
-/// Where the first entry begins.
+/// Offset of the first entry.
 const BEGIN: u64 = BEGIN_BYTES as u64;
-/// Length and checksum of an entry.
+/// Bytes of an entry's length and checksum.
 const HEAD: usize = 8;
-/// Index, digest and length of the batch.
+/// Bytes of an entry's index, digest and batch length.
 const FIXED: usize = 44;
 
-/// An entry that is to be written.
+/// An entry to write.
 pub(super) struct Frame {
     pub(super) index: u64,
     pub(super) before: Checksum,
@@ -36,7 +35,7 @@ pub(super) struct Frame {
     pub(super) responses: Vec<u8>,
 }
 
-/// An entry as it was read.
+/// An entry borrowed from a file's bytes.
 pub(super) struct FrameRef<'a> {
     pub(super) index: u64,
     pub(super) before: Checksum,
@@ -47,22 +46,22 @@ pub(super) struct FrameRef<'a> {
 pub(super) struct Files {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// Of each file.
+    /// Size limit of each file.
     bytes_max: u64,
     ring: Option<Ring>,
-    /// A failure was told, and nothing went well since.
+    /// Whether a failure was logged and no write has succeeded since.
     is_told: bool,
 }
 
 #[derive(Default)]
 struct Ring {
-    /// By place; none that was never written.
+    /// The files by slot number; `None` if never written.
     slots: [Option<Slot>; COUNT],
-    /// The place of the newest.
+    /// Slot of the newest file.
     newest: usize,
-    /// The last entry on record.
+    /// Index of the last stored entry.
     last: u64,
-    /// Where the next entry goes in the newest file.
+    /// Write offset in the newest file.
     end: u64,
 }
 
@@ -76,12 +75,12 @@ impl Files {
         Self { disk, dir, bytes_max: bytes_max / COUNT as u64, ring: None, is_told: false }
     }
 
-    /// Writes entries behind the last one; tells the log of a disk that does not take them, once.
+    /// Appends entries. Logs only the first of consecutive failures.
     pub(super) fn keep(&mut self, frames: &[Frame], is_durable: bool) {
         match self.append(frames, is_durable) {
             Ok(()) => self.is_told = false,
             Err(error) if !self.is_told => {
-                tracing::warn!(%error, "the trail of requests cannot be written: it has a gap");
+                tracing::warn!(%error, "cannot write the audit log; it will have a gap");
                 self.is_told = true;
             }
             Err(_) => {}
@@ -94,7 +93,7 @@ impl Files {
         let ring = self.ring()?;
         let mut bytes = Vec::new();
         for frame in frames {
-            // A restarted node applies again what it had not yet in its snapshot.
+            // A restarted node reapplies the entries after its snapshot.
             if frame.index <= ring.last {
                 continue;
             }
@@ -113,7 +112,7 @@ impl Files {
         }
     }
 
-    /// The content of a file without its head, by age.
+    /// Reads a file without its header. The newest file has `age` 0.
     pub(super) fn read(&mut self, age: usize) -> io::Result<Option<Vec<u8>>> {
         let slots = self.ring()?.by_age();
         let Some(slot) = slots.get(age) else { return Ok(None) };
@@ -123,7 +122,7 @@ impl Files {
         Ok(Some(bytes))
     }
 
-    /// The first entry of each file, the newest file first.
+    /// Returns the first index of each file, newest file first.
     pub(super) fn begins(&mut self) -> io::Result<Vec<LogIndex>> {
         Ok(self.ring()?.by_age().iter().map(|slot| LogIndex(slot.first)).collect())
     }
@@ -147,13 +146,15 @@ impl Ring {
             }
             let file = open(disk, &path)?;
             let mut head = [0; BEGIN_BYTES];
-            // A file without a whole head was about to begin.
+            // A crash interrupted the creation of this file.
             if file.len()? < BEGIN {
                 continue;
             }
             file.read(0, &mut head)?;
             let Some(first) = head.strip_prefix(MAGIC) else { continue };
-            let first = u64::from_be_bytes(first.try_into().expect("it is what follows"));
+            let first = u64::from_be_bytes(
+                first.try_into().expect("the header has 8 bytes after the magic"),
+            );
             ring.slots[place] = Some(Slot { file, first });
             let newest = ring.slots[ring.newest].as_ref();
             if newest.is_none_or(|newest| first >= newest.first) {
@@ -169,7 +170,7 @@ impl Ring {
                 ring.end += (HEAD + FIXED + frame.batch.len() + frame.responses.len()) as u64;
             }
             ring.last = ring.last.max(slot.first.saturating_sub(1));
-            // What was cut off must not stand behind what comes.
+            // Drop a torn tail, so that it cannot follow the next entries.
             slot.file.set_len(ring.end)?;
         }
         Ok(ring)
@@ -181,7 +182,7 @@ impl Ring {
         slots
     }
 
-    /// Puts bytes behind the last whole entry.
+    /// Writes bytes after the last complete entry.
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let Some(slot) = self.slots[self.newest].as_ref().filter(|_| !bytes.is_empty()) else {
             return Ok(());
@@ -191,7 +192,7 @@ impl Ring {
         Ok(())
     }
 
-    /// Begins another file, in the place of the oldest.
+    /// Starts a new file, replacing the oldest.
     fn turn(&mut self, disk: &dyn Disk, dir: &std::path::Path, first: u64) -> io::Result<()> {
         if let Some(full) = &self.slots[self.newest] {
             full.file.sync_data()?;
@@ -226,7 +227,7 @@ impl Frame {
     }
 }
 
-/// The whole entries at the beginning of these bytes.
+/// Iterates over the entries in `bytes`, up to the first incomplete or corrupt one.
 pub(super) fn frames(mut bytes: &[u8]) -> impl Iterator<Item = FrameRef<'_>> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first_chunk::<4>()?;
@@ -252,7 +253,9 @@ fn name(place: usize) -> String {
 
 fn open(disk: &dyn Disk, path: &std::path::Path) -> io::Result<Box<dyn File>> {
     disk.open(path).map_err(|error| match error {
-        OpenError::InUse => io::Error::new(io::ErrorKind::ResourceBusy, "a master has it open"),
+        OpenError::InUse => {
+            io::Error::new(io::ErrorKind::ResourceBusy, "a running master has it open")
+        }
         OpenError::Io(error) => error,
     })
 }

@@ -1,8 +1,9 @@
-//! The trail: every applied entry with what came of it, kept for a while after the log has let it
-//! go. Each stands there with the digest before it, so that nothing can be changed, left out or put
-//! in without breaking the chain, whose end all masters agree on. Written behind `apply`, which
-//! waits for nothing; a snapshot waits until everything before it is on the disk. Must not know
-//! what entries mean. Next: `trail/files.rs`.
+//! The audit log: applied entries and their responses, retained after the Raft log is purged.
+//!
+//! Each entry is stored with the preceding digest, so any change, omission or insertion breaks the
+//! hash chain, whose end all masters agree on. `apply` only queues entries and a background task
+//! writes them. A snapshot first waits until the queued entries are durable. If the queue overflows
+//! or the disk fails, the audit log has a gap. `files.rs` implements the ring of files.
 
 mod files;
 
@@ -22,12 +23,12 @@ use crate::adapter::env::{Environment, Executor};
 use crate::machine::{Batch, Machine};
 use crate::snapshot::store::Checksum;
 
-/// Longest time that an entry waits to be written.
+/// Interval of the background writes.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
-/// Bytes that wait at most. What comes on top is not in the trail, and breaks the chain.
+/// Maximum queued bytes. Further entries are dropped, which breaks the chain.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// The trail of one node. Clones are handles on the same one.
+/// A node's audit log, or `None` if disabled. Clones share the same log.
 #[derive(Clone)]
 pub(crate) struct Trail(Option<Arc<Shared>>);
 
@@ -35,7 +36,7 @@ struct Shared {
     waiting: Mutex<Waiting>,
     files: Arc<Mutex<Files>>,
     executor: Arc<dyn Executor>,
-    /// Writes happen in the order in which entries were taken.
+    /// Keeps the writes in queue order.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -45,30 +46,30 @@ struct Waiting {
     bytes: usize,
 }
 
-/// An entry of the trail.
+/// An entry of the audit log.
 #[derive(Debug, Clone)]
 pub struct Recorded<C, R> {
-    /// Its place in the log.
+    /// Index in the Raft log.
     pub index: LogIndex,
-    /// What was asked.
+    /// The applied commands.
     pub batch: Batch<C>,
-    /// What came of it, one for each command.
+    /// One response per command.
     pub responses: Vec<R>,
 }
 
-/// A part of the trail in which nothing is missing.
+/// A range of the audit log whose digest chain is intact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stretch {
-    /// Its first entry.
+    /// Index of the first entry.
     pub first: LogIndex,
-    /// Its last one.
+    /// Index of the last entry.
     pub last: LogIndex,
-    /// The digest there, equal on every master.
+    /// The digest after the last entry, equal on every master.
     pub digest: [u8; 32],
 }
 
-/// The digest after an entry: SHA-256 over the digest before it, the bytes of its batch and the
-/// encoding of its responses. Equal on all replicas at the same index; survives in the snapshot.
+/// Returns the digest after an entry: SHA-256 over the previous digest, the encoded batch and the
+/// encoded responses. It is equal on all replicas at the same index, and is stored in snapshots.
 pub(crate) fn link(previous: &Checksum, batch: &[u8], responses: &[u8]) -> Checksum {
     let mut hash = Sha256::new();
     hash.update(previous);
@@ -78,12 +79,12 @@ pub(crate) fn link(previous: &Checksum, batch: &[u8], responses: &[u8]) -> Check
 }
 
 impl Trail {
-    /// No trail.
+    /// Returns a disabled audit log.
     pub(crate) const fn off() -> Self {
         Self(None)
     }
 
-    /// The trail of a work directory, of at most so many bytes; 0 for none.
+    /// Creates the audit log of a work directory, limited to `bytes_max`; 0 disables it.
     pub(crate) fn new(environment: &Environment, dir: &Path, bytes_max: u64) -> Self {
         if bytes_max == 0 {
             return Self::off();
@@ -97,7 +98,7 @@ impl Trail {
         })))
     }
 
-    /// Takes note of an applied entry. One that is on record already is not written again.
+    /// Queues an applied entry. Entries that are already on disk are skipped when writing.
     pub(crate) fn note(&self, index: u64, before: Checksum, (batch, responses): (&Bytes, Vec<u8>)) {
         let Some(shared) = &self.0 else { return };
         let mut waiting = shared.waiting.lock();
@@ -107,7 +108,7 @@ impl Trail {
         }
     }
 
-    /// Writes what was noted, again and again. Never returns.
+    /// Writes queued entries periodically. Never returns.
     pub(crate) async fn run(self) {
         let Some(shared) = &self.0 else { return std::future::pending().await };
         loop {
@@ -116,14 +117,14 @@ impl Trail {
         }
     }
 
-    /// Returns when everything that was noted before is on the disk.
+    /// Writes and syncs all queued entries.
     pub(crate) async fn sync(&self) {
         if let Some(shared) = &self.0 {
             shared.write(true).await;
         }
     }
 
-    /// The entries of one file; the newest has age 0. None where there is no such file.
+    /// Reads the entries of one file, if it exists. The newest file has `age` 0.
     pub(crate) async fn read<M: Machine>(
         &self,
         age: usize,
@@ -133,14 +134,14 @@ impl Trail {
         shared.on_files(move |files| files.read(age)?.map(|b| decode::<M>(&b)).transpose()).await
     }
 
-    /// The first entry of each file, the newest file first.
+    /// Returns the first index of each file, newest file first.
     pub(crate) async fn begins(&self) -> io::Result<Vec<LogIndex>> {
         let Some(shared) = &self.0 else { return Ok(Vec::new()) };
         shared.write(false).await;
         shared.on_files(Files::begins).await
     }
 
-    /// The unbroken parts of the trail up to an entry, oldest first.
+    /// Returns the intact ranges up to `upto`, oldest first.
     pub(crate) async fn verify(&self, upto: LogIndex) -> io::Result<Vec<Stretch>> {
         let Some(shared) = &self.0 else { return Ok(Vec::new()) };
         shared.write(false).await;
@@ -164,7 +165,7 @@ impl Shared {
         self.executor.blocking(job).await;
     }
 
-    /// Runs a job that reads files where it may block.
+    /// Runs a job on the files in a thread that may block.
     async fn on_files<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
@@ -177,10 +178,10 @@ impl Shared {
     }
 }
 
-/// The unbroken parts of the trail of a directory that no master has open, oldest first.
+/// Returns the intact ranges of a stopped master's audit log, oldest first.
 ///
 /// # Errors
-/// Whatever the system says, or that a master has it open.
+/// Any I/O error, or `ResourceBusy` if a master has the files open.
 pub fn verify_trail(work_dir: &Path) -> io::Result<Vec<Stretch>> {
     let mut files = Files::new(Environment::os().disk, work_dir.to_owned(), 1);
     stretches(&mut files, LogIndex(u64::MAX))

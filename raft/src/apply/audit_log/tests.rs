@@ -1,4 +1,4 @@
-//! What is on record survives a restart, makes room for what comes, and tells when it was changed.
+//! Checks that the audit log survives restarts, rotates its files and detects tampering.
 
 use resources::types::time::Timestamp;
 use tempfile::TempDir;
@@ -7,7 +7,7 @@ use super::*;
 use crate::log::storage_tests::Sum;
 use crate::machine::Batch;
 
-/// A trail with its chain, as `apply` drives it.
+/// An audit log and its digest chain, driven as `apply` drives them.
 struct Rig {
     dir: TempDir,
     bytes_max: u64,
@@ -23,7 +23,7 @@ impl Rig {
         Self { dir, bytes_max, trail, digest: [0; 32], index: 0 }
     }
 
-    /// Applies a batch that adds a number; every second index belongs to an entry without one.
+    /// Applies a batch that adds a number. Odd indexes stand for entries without a batch.
     fn add(&mut self, number: u64) {
         let at = Timestamp::default();
         let batch = codec::encode_batch(&Batch { at, wall: at, commands: vec![number] });
@@ -34,7 +34,7 @@ impl Rig {
         self.digest = digest;
     }
 
-    /// The process ends; the next one begins where the snapshot says.
+    /// Reopens the audit log, as a restarted process does.
     fn restart(&mut self) {
         self.trail = Trail::off();
         self.trail = Trail::new(&Environment::os(), self.dir.path(), self.bytes_max);
@@ -54,7 +54,7 @@ async fn record_goes_on_after_a_restart() {
     rig.trail.sync().await;
     let (digest, index) = (rig.digest, rig.index);
     rig.restart();
-    // From its snapshot on a node applies everything again.
+    // A restarted node reapplies everything after its snapshot.
     (rig.digest, rig.index) = ([0; 32], 0);
     (1..=4).for_each(|number| rig.add(number));
     assert_eq!(rig.verify().await, [(2, 8, true)]);
@@ -88,7 +88,7 @@ async fn changes_and_gaps_break_the_chain() {
     let mut rig = Rig::new(1 << 20);
     (1..=3).for_each(|number| rig.add(number));
     rig.trail.sync().await;
-    // A snapshot of the leader took this node further than its log.
+    // Simulate a gap: the node installed the leader's snapshot and skipped an entry.
     let before = rig.index;
     rig.trail = Trail::off();
     rig.add(4);
@@ -96,7 +96,7 @@ async fn changes_and_gaps_break_the_chain() {
     rig.add(5);
     assert_eq!(rig.verify().await, [(2, before, false), (before + 4, before + 4, true)]);
 
-    // Somebody puts another number in, and a checksum that fits.
+    // Tamper with the first entry and fix its CRC.
     rig.restart();
     let path = rig.dir.path().join("trail-0");
     let mut bytes = std::fs::read(&path).unwrap();
@@ -106,5 +106,5 @@ async fn changes_and_gaps_break_the_chain() {
     let checksum = crc32fast::hash(&bytes[first]).to_be_bytes();
     bytes[29..33].copy_from_slice(&checksum);
     std::fs::write(&path, bytes).unwrap();
-    assert_eq!(rig.verify().await.len(), 3, "the first entry stands alone");
+    assert_eq!(rig.verify().await.len(), 3, "the first entry is a range of its own");
 }

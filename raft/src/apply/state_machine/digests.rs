@@ -1,5 +1,5 @@
-//! Images of the state at a given entry, their digests, and the replacement of a state that
-//! nobody may trust. Must not know who compares.
+//! Captures the state at a given index, computes its digests, and quarantines and rebuilds a
+//! diverged state.
 
 use std::io;
 
@@ -16,39 +16,39 @@ use crate::log::store::LogStore;
 use crate::machine::{Chunk, Machine};
 use crate::snapshot::store::{Checksum, Coverage, Image};
 
-/// The state at one entry.
+/// A snapshot of the state at one entry.
 pub(crate) struct Taken<M: Machine> {
     covers: Coverage,
     frozen: M::Frozen,
 }
 
-/// Where an image of the state comes from.
+/// The result of requesting a snapshot at an index.
 pub(crate) enum Capture<M: Machine> {
     Taken(Taken<M>),
-    /// When the entry is applied.
+    /// The snapshot arrives once the entry is applied.
     Later(oneshot::Receiver<Taken<M>>),
-    /// The state is further already.
+    /// The state is past the entry, or quarantined.
     Passed,
 }
 
-/// An image that is taken when its entry is applied.
+/// A snapshot request that waits for its entry to be applied.
 pub(super) struct Armed<M: Machine> {
     index: u64,
     taken: oneshot::Sender<Taken<M>>,
 }
 
-/// What a replica holds at one entry.
+/// A replica's digests at one entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Digests {
     pub(crate) at: LogId,
-    /// Over all batches and responses.
+    /// The digest chain over all batches and responses.
     pub(crate) chain: Checksum,
-    /// Over the whole state.
+    /// SHA-256 of the serialized state.
     pub(crate) state: Checksum,
 }
 
 impl Digests {
-    /// How this one differs from another of the same entry.
+    /// Describes how these digests differ from `other`, taken at the same entry.
     pub(crate) fn against(&self, other: &Self) -> Diverged {
         let (ours, theirs) = match self.chain == other.chain {
             true => (self.state, other.state),
@@ -63,13 +63,14 @@ impl<M: Machine> Cell<M> {
         Taken { covers: self.at.clone(), frozen: self.machine.freeze() }
     }
 
-    /// After each entry: takes the image that is due. One that was passed by is not taken.
+    /// Fulfils the pending request if its entry was just applied, and drops it if the entry was
+    /// skipped.
     pub(super) fn take_armed(&mut self) {
         let at = index_of(self.at.last).0;
         if let Some(armed) = self.armed.take_if(|armed| armed.index <= at)
             && armed.index == at
         {
-            // Whoever gave up does not need it.
+            // The requester may have dropped the receiver.
             drop(armed.taken.send(self.take()));
         }
     }
@@ -80,8 +81,7 @@ impl<M: Machine> StateMachine<M> {
         &self.shared.quarantine
     }
 
-    /// Asks for an image of the state right after an entry. A later question replaces an earlier
-    /// one that is not answered yet.
+    /// Requests a snapshot of the state right after entry `index`. Replaces any pending request.
     pub(crate) fn capture(&self, index: LogIndex) -> Capture<M> {
         let mut cell = self.shared.cell.lock();
         let at = index_of(cell.at.last);
@@ -96,7 +96,7 @@ impl<M: Machine> StateMachine<M> {
         Capture::Later(later)
     }
 
-    /// The digests of an image, made where it may take long.
+    /// Computes the digests of a captured state in a blocking thread.
     pub(crate) async fn digests(&self, taken: Taken<M>) -> io::Result<Option<Digests>> {
         let Taken { covers, frozen } = taken;
         let Some(at) = covers.last else { return Ok(None) };
@@ -104,12 +104,12 @@ impl<M: Machine> StateMachine<M> {
         Ok(Some(Digests { at, chain: covers.digest, state }))
     }
 
-    /// Changes the machine behind the log's back.
+    /// Modifies the machine outside the log, for fault injection.
     pub(crate) fn damage(&self, fault: impl FnOnce(&mut M)) {
         fault(&mut self.shared.cell.lock().machine);
     }
 
-    /// From here on nothing is applied to the state, and nobody gets it.
+    /// Quarantines the state: stops applying entries and closes the sink.
     pub(crate) fn condemn(&self, found: Diverged) {
         {
             let mut cell = self.shared.cell.lock();
@@ -118,8 +118,8 @@ impl<M: Machine> StateMachine<M> {
         self.shared.quarantine.begin(found);
     }
 
-    /// Puts a snapshot of the leader in the place of the state, and applies to it what has come
-    /// since. The snapshot must reach as far as what was applied here when it was asked for.
+    /// Replaces the state with the leader's snapshot and replays the later entries onto it. The
+    /// snapshot must cover everything that was applied here when it was requested.
     pub(crate) async fn rebuild(&self, image: Image, log: &mut LogStore<M>) -> io::Result<()> {
         let snapshots = self.shared.snapshots.clone();
         let built = self.blocking(move || -> io::Result<Cell<M>> {
@@ -144,7 +144,7 @@ impl<M: Machine> StateMachine<M> {
                 fresh.apply(entry).map_err(io::Error::other)?;
             }
             let mut cell = self.shared.cell.lock();
-            // What was applied meanwhile comes with the next round.
+            // If more entries were applied meanwhile, the next iteration replays them.
             let at = index_of(cell.at.last).0;
             if at <= index_of(fresh.at.last).0 {
                 let last = fresh.at.last;

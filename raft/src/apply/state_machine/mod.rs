@@ -1,6 +1,6 @@
-//! The machine under its lock, driven by the committed log: applies batches, keeps the digest
-//! chain, hands outcomes to the sink, builds and installs snapshots. Must not know the network.
-//! Next: `state_machine/digests.rs`, `reads.rs`.
+//! openraft's state machine. It applies committed batches to the `Machine` under one lock, extends
+//! the digest chain, sends outcomes to the leader's sink, and builds and installs snapshots.
+//! `digests.rs` adds the support for divergence detection and repair.
 
 mod digests;
 
@@ -31,7 +31,7 @@ use crate::snapshot::store::{Checksum, Coverage, Image, SnapshotStore, Source};
 
 pub(crate) use digests::{Capture, Digests};
 
-/// The replicated state of this node. Clones are handles on the same state.
+/// This node's replicated state. Clones share the same state.
 pub(crate) struct StateMachine<M: Machine> {
     shared: Arc<Shared<M>>,
 }
@@ -46,16 +46,16 @@ struct Shared<M: Machine> {
     fatal: Arc<dyn FatalHook>,
 }
 
-/// Everything that moves together with an applied entry.
+/// The data that changes atomically with each applied entry.
 struct Cell<M: Machine> {
     machine: M,
     at: Coverage,
     sink: Option<Sink<M>>,
-    /// The image that is taken when its entry is applied.
+    /// A snapshot request that waits for its entry to be applied.
     armed: Option<digests::Armed<M>>,
-    /// Nobody may trust the machine: it stands still, and only the position moves.
+    /// Whether the machine has diverged. If so, entries only advance the applied position.
     is_quarantined: bool,
-    /// The encoded responses of the last batch, for the trail.
+    /// The encoded responses of the last batch, for the audit log.
     told: Vec<u8>,
 }
 
@@ -69,8 +69,8 @@ impl<M: Machine> Cell<M> {
         Self { machine, at, sink: None, armed: None, is_quarantined: false, told: Vec::new() }
     }
 
-    /// Applies one entry and returns what its proposer hears; nothing where this replica does not
-    /// know it: its state is in quarantine, or came from elsewhere and is further already.
+    /// Applies one entry and returns its responses. Returns `None` if they are unknown here,
+    /// because the state is quarantined or was rebuilt beyond this entry.
     fn advance(&mut self, entry: &Entry<M>) -> Result<Option<Vec<M::Response>>, FatalError> {
         let id = entry.log_id;
         if self.at.last.is_some_and(|last| last.index >= id.index) {
@@ -90,7 +90,8 @@ impl<M: Machine> Cell<M> {
 
     fn apply(&mut self, entry: &Entry<M>) -> Result<Vec<M::Response>, FatalError> {
         let id = entry.log_id;
-        // A sink belongs to one term: what a later leader committed is not this one's to send.
+        // A sink is valid for one term: effects of a later leader's entries are not ours to
+        // execute.
         self.sink.take_if(|sink| sink.term != id.committed_leader_id().term);
         let responses = match &entry.payload {
             EntryPayload::Blank => Vec::new(),
@@ -113,7 +114,7 @@ impl<M: Machine> Cell<M> {
                     return Err(fail(format!("{found} outcomes for {expected} commands")));
                 }
                 let responses: Vec<M::Response> = match &self.sink {
-                    // Nobody takes the effects, and the responses need no copy.
+                    // Without a sink the effects are dropped and the responses need no copy.
                     None => outcomes.into_iter().map(|(response, _)| response).collect(),
                     Some(sink) => {
                         let responses =
@@ -135,7 +136,8 @@ impl<M: Machine> Cell<M> {
     }
 }
 
-/// The library's worker would vanish on a panic and leave a core that leads and applies nothing.
+/// Makes a panic in `apply` fatal. Otherwise openraft's worker would die silently and leave a
+/// leader that applies nothing.
 struct PanicWatch<'a, M: Machine> {
     index: u64,
     shared: &'a Shared<M>,
@@ -157,7 +159,7 @@ impl<M: Machine> Clone for StateMachine<M> {
 }
 
 impl<M: Machine> StateMachine<M> {
-    /// The state of the newest snapshot, or the empty one.
+    /// Loads the state from the stored snapshot, or starts with the empty state.
     pub(crate) fn open(
         environment: &Environment,
         snapshots: Arc<SnapshotStore>,
@@ -168,7 +170,7 @@ impl<M: Machine> StateMachine<M> {
         let quarantine = Quarantine::open(environment, dir)
             .map_err(|source| StartError::Io { path: dir.to_owned(), source })?;
         let cell = match snapshots.head() {
-            // What it holds is thrown away soon, and may not even be readable.
+            // A quarantined snapshot is about to be replaced and may not even decode.
             head if quarantine.is_on() => {
                 let at = head.map(|head| head.covers).unwrap_or_default();
                 Cell { is_quarantined: true, ..Cell::new(M::default(), at) }
@@ -199,40 +201,40 @@ impl<M: Machine> StateMachine<M> {
         f(&self.shared.cell.lock().machine)
     }
 
-    /// As `read`, with the applied position.
+    /// Like `read`, but also passes the applied index.
     pub(crate) fn read_at<T>(&self, f: impl FnOnce(LogIndex, &M) -> T) -> T {
         let cell = self.shared.cell.lock();
         f(index_of(cell.at.last), &cell.machine)
     }
 
-    /// The applied position and an image of the state there.
+    /// Returns the applied index and a snapshot of the state at it.
     pub(crate) fn freeze(&self) -> (LogIndex, M::Frozen) {
         let cell = self.shared.cell.lock();
         (index_of(cell.at.last), cell.machine.freeze())
     }
 
-    /// The applied position with all that belongs to it.
+    /// Returns the applied position with its membership and digest.
     pub(crate) fn covers(&self) -> Coverage {
         self.shared.cell.lock().at.clone()
     }
 
-    /// Applies an entry where no consensus core does.
+    /// Applies an entry without a consensus core, for offline replay.
     pub(crate) fn replay(&self, entry: &Entry<M>) -> Result<(), FatalError> {
         self.shared.cell.lock().advance(entry).map(drop)
     }
 
-    /// Takes an entry for a blank one.
+    /// Advances past an entry without applying it.
     pub(crate) fn pass_over(&self, id: LogId) {
         self.shared.cell.lock().at.last = Some(id);
     }
 
-    /// The applied position and the digest there.
+    /// Returns the applied index and the digest at it.
     pub(crate) fn digest(&self) -> (LogIndex, Checksum) {
         let cell = self.shared.cell.lock();
         (index_of(cell.at.last), cell.at.digest)
     }
 
-    /// Position of the last applied entry, as it moves.
+    /// Subscribes to the id of the last applied entry.
     pub(crate) fn applied(&self) -> watch::Receiver<Option<LogId>> {
         self.shared.applied.subscribe()
     }
@@ -260,7 +262,7 @@ impl<M: Machine> StateMachine<M> {
         io::Error::new(io::ErrorKind::InvalidData, error)
     }
 
-    /// Runs a job where it may block.
+    /// Runs a job in a thread that may block.
     async fn blocking<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
@@ -272,7 +274,8 @@ impl<M: Machine> StateMachine<M> {
     }
 }
 
-/// 0 while nothing is applied; the first entry of a log has index 0 too, and is a membership.
+/// Returns 0 if nothing is applied. The first entry also has index 0, but it is a membership entry
+/// and leaves the machine unchanged.
 fn index_of(last: Option<LogId>) -> LogIndex {
     LogIndex(last.map_or(0, |last| last.index))
 }
@@ -285,7 +288,8 @@ fn thaw<M: Machine>(image: &Image) -> io::Result<M> {
 impl<M: Machine> RaftSnapshotBuilder<Types<M>> for StateMachine<M> {
     type SnapshotData = Image;
 
-    /// Only the freeze happens under the lock; encoding and writing do not hold up `apply`.
+    /// Takes only the in-memory snapshot under the lock, so encoding and writing do not block
+    /// `apply`.
     async fn build_snapshot(
         &mut self,
     ) -> io::Result<Snapshot<CommittedLeaderId, u64, Peer, Image>> {
@@ -293,7 +297,7 @@ impl<M: Machine> RaftSnapshotBuilder<Types<M>> for StateMachine<M> {
             let cell = self.shared.cell.lock();
             (cell.at.clone(), cell.machine.freeze())
         };
-        // The log lets go of what a snapshot covers: by then the trail has it.
+        // The log is purged after a snapshot, so the audit log must be durable first.
         self.shared.trail.sync().await;
         let snapshots = self.shared.snapshots.clone();
         let stored = self.blocking(move || snapshots.replace(covers, M::chunks(&frozen))).await?;
@@ -338,7 +342,7 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
                 }
                 is_news
             });
-            // A proposer of whom this replica knows nothing hears that the outcome is unknown.
+            // Without responses the responder is dropped, and the proposer gets `Unknown`.
             if let (Some(responder), Some(responses)) = (responder, responses) {
                 responder.send(responses);
             }
@@ -346,8 +350,8 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
         Ok(())
     }
 
-    /// Not while a peer reads the last one; a transfer ends within its limit. Never of a state
-    /// that nobody may trust.
+    /// Declines while the state is quarantined or, unless forced, while a peer downloads the
+    /// current snapshot. The transfer timeout bounds that delay.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self> {
         let may_be_built = force || !self.shared.snapshots.is_served();
         (may_be_built && !self.shared.quarantine.is_on()).then(|| self.clone())
@@ -357,13 +361,12 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
         self.clone()
     }
 
-    /// The state is rebuilt and the snapshot is durable before anything is replaced; then the
-    /// state moves in one assignment.
+    /// Decodes the snapshot and stores it durably before it swaps the in-memory state.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, image: Image) -> io::Result<()> {
         if *meta != image.head.meta() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "the snapshot is not the one that was announced",
+                "the snapshot does not match its metadata",
             ));
         }
         let snapshots = self.shared.snapshots.clone();

@@ -1,4 +1,5 @@
-//! The leader's part: it chooses the entry, asks everybody, and tells whoever differs.
+//! The leader's side of divergence detection: picks an index, collects all members' digests and
+//! notifies those that differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,15 +22,15 @@ use crate::leadership::Leadership;
 use crate::machine::Machine;
 use crate::network::Dialer;
 
-/// Longest wait for a member's digests: that for the entry, and the digesting of a large state.
+/// Timeout for a member's digests. Covers waiting for the entry and hashing a large state.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Of the time between two comparisons at most this part goes to digesting.
+/// The pause between comparisons is this multiple of the hashing time, which limits the CPU share.
 const SHARE: u32 = 50;
-/// But they are no more than so many intervals apart: one digest may have been slow by chance.
+/// Caps the pause at this many intervals, since one hash may have been slow by chance.
 const INTERVALS_MAX: u32 = 30;
-/// How far ahead the entry lies, in the looks that measure how fast entries come.
+/// How far ahead the chosen index lies, in heartbeat intervals at the current apply rate.
 const LOOKS_AHEAD: u64 = 5;
-/// How long the entry is waited for, in the same looks.
+/// Heartbeat intervals to wait for the chosen index to be applied.
 const LOOKS_FOR_IT: u32 = 20;
 
 pub(crate) struct Auditor<M: Machine> {
@@ -38,13 +39,13 @@ pub(crate) struct Auditor<M: Machine> {
     pub(crate) audited: Arc<Audited<M>>,
     pub(crate) dialer: Dialer<M>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    /// Shortest time between two comparisons.
+    /// Minimum interval between comparisons.
     pub(crate) every: Duration,
-    /// Time of one look.
+    /// The period over which the apply rate is sampled.
     pub(crate) heartbeat: Duration,
 }
 
-/// Who is asked, by which leadership.
+/// The members to ask, and the leader's vote that authorizes the request.
 struct Jury {
     vote: Vote,
     voters: BTreeSet<u64>,
@@ -52,13 +53,13 @@ struct Jury {
 }
 
 impl<M: Machine> Auditor<M> {
-    /// Never returns.
+    /// Runs comparisons while this node leads. Never returns.
     pub(crate) async fn run(self) {
         let (mut rests_since, mut is_disputed) = (Instant::now(), false);
         loop {
             tokio::time::sleep(self.every).await;
             let Some(jury) = self.jury() else {
-                // A new leader has other work first.
+                // Restart the pause, so that a new leader is not burdened at once.
                 rests_since = Instant::now();
                 continue;
             };
@@ -66,7 +67,7 @@ impl<M: Machine> Auditor<M> {
                 continue;
             }
             let index = self.place().await;
-            // What is dropped asks for nothing: the next question replaces this one everywhere.
+            // Abandoning a round is safe: the next request replaces this one on every member.
             let told = tokio::select! {
                 told = self.ask(&jury, index) => told,
                 () = self.missed(index) => continue,
@@ -77,7 +78,7 @@ impl<M: Machine> Auditor<M> {
                 tracing::error!(
                     index = index.0,
                     members = ?told.keys().collect::<Vec<_>>(),
-                    "masters hold different states, and no majority says which is right"
+                    "masters hold different states, and no majority agrees on one"
                 );
             }
             is_disputed = verdict == Verdict::Disputed;
@@ -87,12 +88,12 @@ impl<M: Machine> Auditor<M> {
         }
     }
 
-    /// Time between two comparisons, by what the last one took here.
+    /// Returns the pause between comparisons, based on the last local hashing time.
     fn rest(&self) -> Duration {
         (*self.audited.took.lock() * SHARE).min(self.every * INTERVALS_MAX)
     }
 
-    /// Everybody else, while this node leads and there is somebody else.
+    /// Returns the other members, or `None` if there are none or this node does not lead.
     fn jury(&self) -> Option<Jury> {
         if !matches!(*self.leadership.borrow(), Leadership::Leading { .. }) {
             return None;
@@ -106,7 +107,7 @@ impl<M: Machine> Auditor<M> {
         (!others.is_empty()).then_some(Jury { vote: metrics.vote, voters, others })
     }
 
-    /// The entry at which all take an image: so far ahead that the question is there first.
+    /// Picks an index far enough ahead that members get the request before they apply it.
     async fn place(&self) -> LogIndex {
         let applied = || self.audited.state.covers().last.map_or(0, |last| last.index);
         let before = applied();
@@ -115,7 +116,7 @@ impl<M: Machine> Auditor<M> {
         LogIndex(now + (now - before.min(now)) * LOOKS_AHEAD)
     }
 
-    /// Returns when entries stopped coming before the chosen one.
+    /// Completes only if the chosen index is not applied in time.
     async fn missed(&self, index: LogIndex) {
         tokio::time::sleep(self.heartbeat * LOOKS_FOR_IT).await;
         if self.audited.state.covers().last.is_some_and(|last| last.index >= index.0) {
@@ -136,7 +137,7 @@ impl<M: Machine> Auditor<M> {
                 Answer::Digests(digests) if digests.program == PROGRAM => {
                     Some((*id, digests_from_wire(Some(&digests)).ok()?))
                 }
-                // Nothing that could be compared.
+                // No digests, or digests from another version.
                 Answer::Digests(_) | Answer::Nothing(_) => None,
             }
         });
@@ -155,7 +156,7 @@ impl<M: Machine> Auditor<M> {
     ) {
         for (id, ours) in members.iter().filter_map(|id| Some((*id, told.get(id)?))) {
             if id == self.id {
-                // The watchdog then ends what this node leads.
+                // The watchdog then gives up this node's leadership.
                 self.audited.hear(ours, right);
                 continue;
             }
@@ -167,8 +168,8 @@ impl<M: Machine> Auditor<M> {
             };
             tracing::warn!(peer = id, index = right.at.index, "the state of a master differs");
             if let Err(error) = self.dialer.tell_quarantine(id, request).await {
-                // The next comparison finds it again.
-                tracing::debug!(peer = id, %error, "a master was not told that it differs");
+                // The next comparison detects it again.
+                tracing::debug!(peer = id, %error, "cannot notify a diverged master");
             }
         }
     }

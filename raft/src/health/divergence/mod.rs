@@ -1,10 +1,15 @@
-//! Do all members hold the same state? Now and then the leader asks all of them for their digests
-//! at one entry that lies a little ahead, so that each takes an image of its state exactly there.
-//! Whoever differs from a majority of the voters is told so, and rebuilt. Digests over commands
-//! and answers alone would not see a state that was damaged in memory, so the whole state is
-//! digested, too, beside the thread that applies. Must not know what the state means.
-//! Reading order: this file (one member), `divergence/auditor.rs` (the leader),
-//! `divergence/verdict.rs` (who is right), `divergence/repair.rs` (the way back).
+//! Detects replicas whose state has diverged.
+//!
+//! The leader periodically picks an index slightly ahead of the applied one and asks all members
+//! for their digests there. A member that differs from a majority of the voters is quarantined and
+//! rebuilt. The digest chain over commands and responses would miss memory corruption, so each
+//! member also hashes its whole state, outside the apply thread. Only members that run the same
+//! version are compared.
+//!
+//! - `mod.rs`: a member's side of the comparison
+//! - `auditor.rs`: the leader's side
+//! - `verdict.rs`: the majority decision
+//! - `repair.rs`: rebuilding a quarantined state
 
 mod auditor;
 mod repair;
@@ -28,27 +33,27 @@ use crate::snapshot::store::array;
 pub(crate) use auditor::Auditor;
 pub(crate) use repair::Repair;
 
-/// Version of the questions and answers about digests, and the highest that this program reads.
+/// Version of the digest messages that this build sends, and the highest that it reads.
 pub(crate) const VERSION: u32 = 1;
-/// Programs of other versions may write the same state otherwise.
+/// The build's version. Other versions may serialize the same state differently.
 const PROGRAM: &str = env!("CARGO_PKG_VERSION");
-/// Longest wait for the entry at which digests are compared.
+/// Timeout for the entry to compare at to be applied.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How often states were compared, and how far.
+/// Progress and results of the state comparisons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Compared {
-    /// The last entry at which this node told its digest.
+    /// The last index for which this node reported its digests.
     pub index: Option<LogIndex>,
-    /// How often this node's state was found to differ from that of a majority.
+    /// Number of times that this node's state differed from the majority's.
     pub divergences: u64,
 }
 
-/// One member's part: its digests, and what it is told about them.
+/// A member's side of the comparison: reports its digests and handles the verdict.
 pub(crate) struct Audited<M: Machine> {
     pub(crate) state: StateMachine<M>,
     told: Mutex<Option<Digests>>,
-    /// How long it took to make those.
+    /// Time taken to compute the last digests.
     took: Mutex<Duration>,
     divergences: AtomicU64,
 }
@@ -70,7 +75,8 @@ impl<M: Machine> Audited<M> {
         }
     }
 
-    /// The digests of the own state at an entry; none if it is behind or further.
+    /// Returns the local digests at `index`, or `None` if the state is past it or does not reach it
+    /// in time.
     pub(crate) async fn tell(&self, index: LogIndex) -> Option<Digests> {
         let taken = match self.state.capture(index) {
             Capture::Taken(taken) => taken,
@@ -84,8 +90,9 @@ impl<M: Machine> Audited<M> {
         Some(digests)
     }
 
-    /// Takes note that a majority holds something else than what was told last. Whether it was
-    /// news: what another incarnation of this node told does not matter any more.
+    /// Quarantines the state because the majority's digests differ from `ours`. Ignores a verdict
+    /// about any but the last reported digests, such as those of a previous process. Returns
+    /// whether a quarantine began.
     pub(crate) fn hear(&self, ours: &Digests, theirs: &Digests) -> bool {
         let is_ours = self.told.lock().as_ref() == Some(ours);
         if !is_ours || ours == theirs || self.state.quarantine().is_on() {

@@ -1,5 +1,5 @@
-//! The way back of a member whose state differs: it takes the leader's snapshot, puts it in the
-//! place of its own state, and goes on with its log, which is as good as ever.
+//! Repairs a quarantined member: downloads the leader's snapshot, replaces the local state with it
+//! and replays the local log, which divergence does not affect.
 
 use std::io;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ pub(crate) struct Repair<M: Machine> {
     pub(crate) dialer: Dialer<M>,
     pub(crate) partial: Arc<Partial>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    /// Time between two attempts.
+    /// Delay between attempts.
     pub(crate) pause: Duration,
 }
 
 impl<M: Machine> Repair<M> {
-    /// Never returns.
+    /// Rebuilds the state whenever it is quarantined. Never returns.
     pub(crate) async fn run(mut self) {
         let mut quarantine = self.state.quarantine().changes();
         loop {
@@ -34,7 +34,7 @@ impl<M: Machine> Repair<M> {
                 return std::future::pending().await;
             }
             if let Err(error) = self.attempt().await {
-                tracing::debug!(%error, "the state was not rebuilt");
+                tracing::debug!(%error, "cannot rebuild the state; retrying");
                 tokio::time::sleep(self.pause).await;
             }
         }
@@ -42,7 +42,7 @@ impl<M: Machine> Repair<M> {
 
     async fn attempt(&mut self) -> io::Result<()> {
         let Leadership::Following { leader, .. } = *self.leadership.borrow() else {
-            return Err(io::Error::other("nobody leads"));
+            return Err(io::Error::other("no leader is known"));
         };
         let at_least = self.state.covers().last.map_or(0, |last| last.index);
         let received = self.dialer.fetch_snapshot(leader.0, at_least, &self.partial).await?;

@@ -1,21 +1,22 @@
-//! Who is right when members tell different digests of one entry. Pure.
+//! Decides by majority which members have diverged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::apply::state_machine::Digests;
 
-/// What the digests of the members say.
+/// The result of comparing the members' digests.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// All who told theirs told the same.
+    /// All reported digests are equal.
     Agreed,
-    /// These members hold something else than a majority of the voters.
+    /// These members differ from a majority of the voters.
     Diverged { members: Vec<u64>, right: Digests },
-    /// They differ, and no digest has a majority: nobody can say who is right.
+    /// The digests differ and none has a majority.
     Disputed,
 }
 
-/// Weighs what members told of one entry. Those who told nothing speak for nobody.
+/// Compares the digests reported for one entry. The majority is counted against all voters,
+/// including those that did not report.
 pub(super) fn weigh(voters: &BTreeSet<u64>, told: &BTreeMap<u64, Digests>) -> Verdict {
     let votes = |digests: &Digests| {
         told.iter().filter(|(id, said)| voters.contains(id) && *said == digests).count()

@@ -1,5 +1,5 @@
-//! Accepted connections, by the process at their other end, and the moment in which the last
-//! one of a process ends. Must not know who leads. Next: `probe.rs`.
+//! Counts the accepted connections of each peer process and signals when a process loses its last
+//! one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,45 +8,45 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// One life of a peer's process.
+/// One run of a peer's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Incarnation {
     pub(crate) node: u64,
-    /// Drawn anew by each start.
+    /// A random id chosen at each start.
     pub(crate) boot: u64,
 }
 
 /// All accepted connections of this node.
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
-    /// Open connections of each process that has any.
+    /// Number of open connections per process; never 0.
     open: Mutex<BTreeMap<Incarnation, usize>>,
     lost: Notify,
     ended: Notify,
 }
 
 impl Lines {
-    /// A connection that was just accepted; nobody has said who is at its other end.
+    /// Registers a newly accepted connection, whose peer is not identified yet.
     pub(crate) fn accept(self: &Arc<Self>) -> Line {
         Line(Arc::new(End { lines: self.clone(), state: Mutex::new(State::Unclaimed) }))
     }
 
-    /// Whether the process has a connection.
+    /// Returns whether the process has an open connection.
     pub(crate) fn has(&self, process: Incarnation) -> bool {
         self.open.lock().contains_key(&process)
     }
 
-    /// Waits until the last connection of some process has ended since the last call. For one
-    /// waiter; an end that nobody waited for is kept.
+    /// Waits until some process has lost its last connection since the previous call. Supports one
+    /// waiter, and remembers a disconnect that happened between calls.
     pub(crate) async fn lost(&self) {
         self.lost.notified().await;
     }
 
-    /// Waits until the process has no connection, at most `patience`.
+    /// Waits until the process has no connection, or until the timeout.
     pub(crate) async fn wait_for_end(&self, process: Incarnation, patience: Duration) {
         let waiting = async {
             loop {
-                // Before the look, so that an end between the two is not missed.
+                // Register before checking, so that a disconnect in between is not missed.
                 let ended = self.ended.notified();
                 if !self.has(process) {
                     return;
@@ -54,7 +54,7 @@ impl Lines {
                 ended.await;
             }
         };
-        // Whoever waited looks for itself.
+        // The caller checks the outcome itself.
         let _ = tokio::time::timeout(patience, waiting).await;
     }
 
@@ -65,7 +65,7 @@ impl Lines {
     fn remove(&self, process: Incarnation) {
         {
             let mut open = self.open.lock();
-            let count = open.get_mut(&process).expect("each end was added once");
+            let count = open.get_mut(&process).expect("each claimed connection was counted");
             *count -= 1;
             if *count > 0 {
                 return;
@@ -77,7 +77,7 @@ impl Lines {
     }
 }
 
-/// One accepted connection. Clones are handles on the same one.
+/// An accepted connection. Clones share the same state.
 #[derive(Debug, Clone)]
 pub(crate) struct Line(Arc<End>);
 
@@ -95,7 +95,7 @@ enum State {
 }
 
 impl Line {
-    /// A call on this connection told whose it is. Later claims change nothing.
+    /// Attributes the connection to a process. Only the first call has an effect.
     pub(crate) fn claim(&self, process: Incarnation) {
         let mut state = self.0.state.lock();
         if *state == State::Unclaimed {
@@ -104,7 +104,7 @@ impl Line {
         }
     }
 
-    /// Its end was seen.
+    /// Marks the connection as closed.
     pub(crate) fn close(&self) {
         let before = std::mem::replace(&mut *self.0.state.lock(), State::Closed);
         if let State::Claimed(process) = before {
@@ -112,7 +112,7 @@ impl Line {
         }
     }
 
-    /// Whether its end was not seen yet. What was sent before the end may be read after it.
+    /// Returns whether the connection is still open. Buffered messages may be read after it closed.
     pub(crate) fn is_open(&self) -> bool {
         *self.0.state.lock() != State::Closed
     }
@@ -140,7 +140,7 @@ mod tests {
         second.close();
         second.close();
         assert!(!lines.has(ONE) && is_lost(&lines));
-        assert!(!is_lost(&lines), "told once");
+        assert!(!is_lost(&lines), "reported once");
     }
 
     #[test]
@@ -150,7 +150,7 @@ mod tests {
         line.close();
         assert!(!is_lost(&lines) && !line.is_open());
         line.claim(ONE);
-        assert!(!lines.has(ONE), "an end is final");
+        assert!(!lines.has(ONE), "a closed connection cannot be claimed");
     }
 
     #[test]

@@ -1,6 +1,6 @@
-//! Schedules elections after the leader's death: candidates go one at a time, in the order of their
-//! ids. Two at once would split the vote, and both would win their pre-vote. A leader that is only
-//! silent is left to the random timeout.
+//! Schedules elections after the leader's death. Candidates campaign one at a time in order of id,
+//! because two at once would both win the pre-vote and split the vote. A leader that is merely
+//! silent is handled by a randomized timeout.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,51 +17,50 @@ use crate::adapter::runtime;
 use crate::adapter::types::{Types, Vote};
 use crate::machine::Machine;
 
-/// Time between one candidate and the next. More than the skew between the nodes' discoveries
-/// and a round of pre-votes; an election in progress shows itself by its vote.
+/// Delay between consecutive candidates. It exceeds the skew in detecting the death plus one
+/// pre-vote round, after which an ongoing election is visible through its vote.
 const STAGGER: Duration = Duration::from_millis(25);
-/// Shortest time that is left to an election before the next attempt.
+/// Minimum time allowed for an election before the next attempt.
 const ATTEMPT: Duration = Duration::from_millis(150);
-/// An election is half a dozen syncs, one after the other; an attempt that comes earlier would
-/// end an election that is only slow.
+/// Fsyncs allowed per election. One takes about six in sequence, and an earlier retry would abort
+/// an election that is merely slow.
 const SYNCS: u32 = 8;
-/// Attempts of one node; after them the usual election timeout takes over.
+/// Attempts per node, after which the normal election timeout takes over.
 const ROUNDS: u32 = 6;
 
-/// The position of `me` among those who may lead next; `None` for a node that has no vote.
+/// Returns the position of `me` among the candidates, or `None` if it is not a voter.
 fn rank(voters: &BTreeSet<u64>, leader: u64, dead: &BTreeSet<u64>, me: u64) -> Option<u32> {
     let mut order = voters.iter().filter(|id| **id != leader && !dead.contains(id));
     order.position(|id| *id == me).and_then(|rank| u32::try_from(rank).ok())
 }
 
-/// When the attempt of a round begins, counted from the end of the round before.
+/// Returns the delay of an attempt, counted from the end of the previous round.
 fn slot(round: u32, rank: u32, sync_p99: Duration) -> Duration {
     ATTEMPT.max(sync_p99 * SYNCS) * round + STAGGER * rank
 }
 
 impl<M: Machine> Failover<M> {
-    /// Stands for election when this node's turn comes, unless another leader is known by then
-    /// or the former one is back. Returns when there is nothing more to do.
+    /// Campaigns in this node's time slot, unless a new leader is known by then or the old one has
+    /// reconnected.
     pub(super) async fn compete(&self, followed: &Followed) {
         let voters = self.voters().await;
         for round in 0..ROUNDS {
             let began = Instant::now();
             let dead = self.dead_before_me(&voters, followed).await;
-            // A learner has given up its lease, and that is all that it can do.
+            // A learner cannot campaign.
             let Some(rank) = rank(&voters, followed.leader.node, &dead, self.id) else { return };
             let sync_p99 = self.log.commit_p99().unwrap_or_default();
             let turn = began + slot(round, rank, sync_p99);
             if self.is_led_by_another_until(turn, followed).await {
                 return;
             }
-            // The core itself is asked: what it publishes lags behind while it writes a vote, and
-            // an election on top of a vote that it just grants would depose the new leader.
+            // Ask the core directly. Its metrics lag while it writes a vote, and campaigning just
+            // after granting a vote would depose the new leader.
             let Some(vote) = self.look(|state| *state.vote_ref()).await else { return };
             if is_newer_leader(&vote, followed) || self.lines.has(followed.leader) {
                 return;
             }
-            // A candidate that cannot write its own vote down, or must not lead, only costs the
-            // others time.
+            // A candidate that cannot persist its vote, or must not lead, only delays the others.
             if self.stall.is_on() || self.audited.found().is_some() {
                 return;
             }
@@ -70,16 +69,16 @@ impl<M: Machine> Failover<M> {
                 continue;
             }
             self.counts.fast_elections.fetch_add(1, Ordering::Relaxed);
-            tracing::info!(round, rank, dead = followed.leader.node, "standing for election");
+            tracing::info!(round, rank, dead = followed.leader.node, "starting an election");
             if self.raft.trigger().elect(true).await.is_err() {
                 return;
             }
         }
     }
 
-    /// Stands for election once after each silence of the leader that lasts the timeout and a
-    /// random part of a third more. The library's own timer comes later, and repeats the attempt.
-    /// Never returns.
+    /// Campaigns once whenever the leader has been silent for the timeout plus a random jitter of
+    /// up to a third of it. openraft's own timer fires later and handles the retries. Never
+    /// returns.
     pub(crate) async fn watch_silence(self: Arc<Self>) {
         let mut handled = None;
         loop {
@@ -103,8 +102,8 @@ impl<M: Machine> Failover<M> {
         }
     }
 
-    /// Voters before this one that need not be waited for, since nobody listens at their
-    /// address. All are asked at once, while this node waits for its turn anyway.
+    /// Returns the voters with lower ids that refuse connections and so need not be waited for. The
+    /// probes run concurrently, while this node waits for its slot anyway.
     async fn dead_before_me(&self, voters: &BTreeSet<u64>, followed: &Followed) -> BTreeSet<u64> {
         let before: Vec<u64> = voters
             .iter()
@@ -126,7 +125,7 @@ impl<M: Machine> Failover<M> {
         join_all(probes).await.into_iter().flatten().collect()
     }
 
-    /// Waits for this node's turn. `true`, as soon as another leader is known.
+    /// Waits for this node's slot. Returns `true` early if a new leader is known or the core stops.
     async fn is_led_by_another_until(&self, turn: Instant, followed: &Followed) -> bool {
         let mut metrics = self.raft.server_metrics();
         loop {

@@ -1,14 +1,15 @@
-//! Failover that does not wait for a lease: the death of the leader's process is seen by the
-//! end of its connections, proved by an own probe, and answered by an ordered election.
+//! Fast failover, which does not wait for the leader lease to expire.
 //!
-//! Each node acts on its own evidence alone. What it does to consensus is one thing: it gives
-//! up its *own* lease on exactly the leadership whose process it found dead. Votes, terms, the
-//! log and the rules of commitment are untouched, so a wrong verdict costs at most an election;
-//! what it does cost for ever is reads by lease, which `reads.rs` therefore never makes.
+//! When the leader's process dies, its connections close. Each follower notices that, confirms the
+//! death with its own probe, releases its own lease on that leader, and campaigns in order of id.
+//! Releasing the lease is the only change to consensus: votes, terms, the log and the commit rule
+//! are untouched, so a false verdict costs at most an election. It does rule out lease reads, so
+//! `apply/reads.rs` always uses ReadIndex. A leader that is merely silent is handled by the
+//! election timeout.
 //!
-//! Must not know what is replicated. Reading order: `failover/lines.rs` (connections and their
-//! ends), `failover/probe.rs` (is that process dead?), `failover/election.rs` (who stands for
-//! election, and when). Next: `upkeep.rs`.
+//! - `connections.rs`: tracks the connections of each peer process
+//! - `probe.rs`: checks whether a process is dead
+//! - `election.rs`: schedules the candidates
 
 mod connections;
 mod election;
@@ -36,16 +37,16 @@ use crate::status::FailoverCounts;
 pub(crate) use connections::{Incarnation, Line, Lines};
 pub(crate) use probe::{Prober, Suspect, Verdict};
 
-/// How long a voter waits for the end of a connection that a candidate has seen already: the
-/// resets of one process reach its peers within this time of each other.
+/// How long a voter waits for a disconnect that a candidate has already seen. The resets from a
+/// dying process reach its peers within this time of each other.
 const RESET_SKEW: Duration = Duration::from_millis(10);
 
-/// Watches over the leader that this node follows.
+/// Monitors the leader that this node follows.
 pub(crate) struct Failover<M: Machine> {
     pub(crate) id: u64,
-    /// How long after a word of its leader this node refuses to vote.
+    /// How long this node rejects votes after a message from its leader.
     pub(crate) lease: Duration,
-    /// The silence after which a leader counts as gone: the longest election timeout.
+    /// The silence after which a leader is presumed dead: the longest election timeout.
     pub(crate) timeout: Duration,
     pub(crate) room: Arc<Room>,
     pub(crate) raft: Raft<M>,
@@ -58,11 +59,11 @@ pub(crate) struct Failover<M: Machine> {
     pub(crate) audited: Arc<Audited<M>>,
 }
 
-/// The leadership that this node follows, as its consensus core knows it.
+/// The leader that this node follows, according to the consensus core.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Followed {
     vote: Vote,
-    /// The leader's process, as it was last heard of.
+    /// The leader's incarnation, from its last message.
     leader: Incarnation,
     address: String,
 }
@@ -78,8 +79,8 @@ impl Followed {
 }
 
 impl<M: Machine> Failover<M> {
-    /// Looks whenever the last connection of some process has ended. An end that comes while a
-    /// look is under way leads to another one after it. Never returns.
+    /// Checks the leader whenever some process loses its last connection. A disconnect during a
+    /// check triggers another check. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             self.lines.lost().await;
@@ -98,12 +99,12 @@ impl<M: Machine> Failover<M> {
         }
     }
 
-    /// Called before a vote or pre-vote of `candidate` for `term` is decided. A node that still
-    /// holds a lease on a dead leader would refuse; so, where the leader's connections are gone,
-    /// it looks for itself. The candidate's word counts for nothing.
+    /// Runs before a vote or pre-vote request for `term` is decided. A node that still holds a
+    /// lease on a dead leader would reject it, so if the leader's connections are gone, this probes
+    /// the leader first. The candidate's request alone is never taken as evidence.
     pub(crate) async fn before_vote(&self, term: u64) {
-        // A probe of an address that says nothing takes longer than a candidate waits. Where it
-        // can change nothing it must not be made, or nobody is ever elected.
+        // A probe of an unresponsive address takes longer than a candidate waits. Skip it once the
+        // lease has expired anyway, or no election could succeed.
         if self.heard.last().is_none_or(|heard| heard.elapsed() > self.lease) {
             return;
         }
@@ -119,7 +120,7 @@ impl<M: Machine> Failover<M> {
         }
     }
 
-    /// The committed vote of another node, if this node follows one whose process it has heard.
+    /// Returns the leader that this node follows, if it has received a message from it.
     async fn followed(&self) -> Option<Followed> {
         let read = |state: &RaftState<Types<M>>| {
             let vote = *state.vote_ref();
@@ -135,7 +136,7 @@ impl<M: Machine> Failover<M> {
         Some(Followed { vote, leader: Incarnation { node, boot }, address })
     }
 
-    /// The own probe's verdict; a process that came back meanwhile is not dead.
+    /// Probes the leader. A process that reconnected during the probe does not count as dead.
     async fn is_dead(&self, followed: &Followed) -> bool {
         let verdict = self.prober.probe(&followed.suspect()).await;
         self.counts.note(verdict);
@@ -144,31 +145,32 @@ impl<M: Machine> Failover<M> {
         verdict == Verdict::Dead && !self.lines.has(followed.leader)
     }
 
-    /// Gives up the own lease on exactly this leadership. The library's call for a transfer to
-    /// some other node than this one does that and nothing else, and ignores a vote that is not
-    /// the current one. The lease stays given up until the term changes, even if the leader
-    /// turns out to be alive: this node is then easier to persuade, never easier to fool.
+    /// Releases the local lease on exactly this leader and term. openraft does just that when it
+    /// handles a transfer to another node, and ignores the request if the vote is not current. The
+    /// lease stays released until the term changes, even if the leader is alive. This node then
+    /// grants votes sooner, but by the same rules.
     async fn give_up(&self, followed: &Followed) {
         let to = followed.leader.node;
         debug_assert_ne!(to, self.id, "a transfer to this node would start an election");
         let release = TransferLeaderRequest::new(followed.vote, to, None);
         let is_released = self.raft.handle_transfer_leader(release).await.is_ok();
-        // After the release is on its way: whoever reads the note may rely on it.
+        // Mark the leader dead only after the release is queued, because `before_vote` relies on
+        // it.
         if is_released && self.heard.give_up(&followed.vote) {
             self.counts.leases_released.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Nodes that vote, by the last membership that is known to be committed.
+    /// Returns the voters of the last committed membership.
     async fn voters(&self) -> BTreeSet<u64> {
         let read =
             |state: &RaftState<Types<M>>| state.membership_state.committed().voter_ids().collect();
         self.look(read).await.unwrap_or_default()
     }
 
-    /// Looks at the state inside the core, which is ahead of what it publishes. `None` once the
-    /// core has stopped. Unlike the library's `with_raft_state` this may be given up without a
-    /// trace, as happens when a candidate hangs up or the node closes.
+    /// Reads the core's internal state, which is ahead of its published metrics. Returns `None`
+    /// once the core has stopped. Unlike openraft's `with_raft_state`, this can be cancelled
+    /// silently, as happens when a candidate disconnects or the node stops.
     async fn look<T: Send + 'static>(
         &self,
         read: impl FnOnce(&RaftState<Types<M>>) -> T + Send + 'static,
@@ -180,7 +182,7 @@ impl<M: Machine> Failover<M> {
     }
 }
 
-/// What was done so far.
+/// Failover counters since startup.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     dead: AtomicU64,

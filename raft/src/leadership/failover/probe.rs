@@ -1,10 +1,9 @@
-//! Is that process dead? Asked at its own address: nobody listens, or another incarnation
-//! answers, and it is. Everything that is not proof is no verdict. Must not know consensus.
-//! Next: `election.rs`.
+//! Probes a peer's address to find out whether its process is dead. It is dead if the connection is
+//! refused or another incarnation responds; any other failure is inconclusive.
 //!
-//! The address must be the process's own: behind a proxy or a virtual address "refused" proves
-//! nothing about the process. And it must lie outside the system's range for outgoing ports,
-//! where a probe could reach itself.
+//! The address must be the process's own, because behind a proxy or virtual address a refused
+//! connection proves nothing. Its port must be outside the ephemeral range, where a probe could
+//! connect to itself.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,25 +19,25 @@ use tonic::Code;
 use crate::adapter::env::Network;
 use crate::network::{Handshake, greet};
 
-/// Time for a whole probe. A process that needs longer to answer is stopped or starved, which
-/// is for the election timeout to judge.
+/// Timeout of a whole probe. A slower process is stopped or starved, which the election timeout
+/// handles.
 const PATIENCE: Duration = Duration::from_millis(200);
-/// Pause before another look at a process whose sockets are just being closed, one by one.
+/// Delay before reconnecting to a process that is still closing its sockets.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
-/// Shortest time between two probes of one node.
+/// Minimum interval between probes of one node.
 const PAUSE: Duration = Duration::from_millis(5);
-/// How long a death counts that was found: one election asks for it several times. A later one is
-/// about a process that was heard again, and looks for itself.
+/// How long a `Dead` verdict is cached, since one election asks several times. A later request
+/// concerns a process that has been in contact again and needs a new probe.
 const DEATH_TIME: Duration = Duration::from_millis(100);
 
-/// What a probe found.
+/// The result of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Nobody listens at its address, or a later incarnation does.
+    /// The connection was refused, or another incarnation responded.
     Dead,
     /// The same incarnation answered.
     Alive,
-    /// Neither is proved.
+    /// The probe was inconclusive.
     Unknown,
 }
 
@@ -52,17 +51,16 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// The process in question.
+/// The process to probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Suspect {
     pub(crate) node: u64,
-    /// Its incarnation; without one, any incarnation that answers is alive.
+    /// The expected incarnation. If `None`, any incarnation counts as alive.
     pub(crate) boot: Option<u64>,
     pub(crate) address: String,
 }
 
-/// Asks, at a bounded rate: callers that come while a node is probed wait for the next probe of
-/// it, and all of them share that one.
+/// Runs probes at a limited rate. Callers that arrive during a probe of a node share the next one.
 pub(crate) struct Prober {
     network: Arc<dyn Network>,
     handshake: Arc<Handshake>,
@@ -87,8 +85,8 @@ impl Prober {
         Self { network, handshake, probed: Mutex::default() }
     }
 
-    /// The verdict of a probe that began after this call, or just before it found a death: no
-    /// process comes back from that.
+    /// Returns the verdict of a probe that began after this call, or a recent `Dead` verdict, which
+    /// is final for an incarnation.
     pub(crate) async fn probe(&self, suspect: &Suspect) -> Verdict {
         let asked = Instant::now();
         let turn = self.probed.lock().entry(suspect.node).or_default().clone();
@@ -113,7 +111,7 @@ impl Prober {
                 Ok(socket) => {
                     match greet(&self.handshake, socket, suspect.node, &suspect.address).await {
                         Ok(found) => return verdict(suspect, &found),
-                        // It answered, and says that it is not who was looked for.
+                        // A process responded, but the handshake failed.
                         Err(status) if status.code() == Code::FailedPrecondition => {
                             return Verdict::Unknown;
                         }
@@ -126,13 +124,13 @@ impl Prober {
                     | io::ErrorKind::ConnectionAborted
                     | io::ErrorKind::Interrupted => {}
                     _ => {
-                        tracing::debug!(%error, "a probe proved nothing");
+                        tracing::debug!(%error, "a probe was inconclusive");
                         return Verdict::Unknown;
                     }
                 },
             }
-            // The listener of a dying process takes connections until its turn to be closed
-            // comes; then they are reset.
+            // A dying process keeps accepting connections until its listener is closed, and then
+            // resets them.
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     }

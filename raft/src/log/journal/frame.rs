@@ -1,19 +1,18 @@
-//! Groups of records in the bytes of a segment, and how they are found again. Must not know
-//! files. Next: `recovery.rs`.
+//! The layout of a journal segment, and the search for its frames.
 //!
-//! A segment is a file of zeros that was written once, so that later writes change no metadata.
-//! Its first block holds, big endian: magic (16 bytes), version (4), the number of the journal
-//! (8), the segment's slot (4), CRC-32 of the block without these 4 bytes (4), zeros to 4096.
+//! A segment is preallocated with zeros, so that later writes change no file metadata. Its header
+//! block holds, big endian: magic (16 bytes), version (4), journal id (8), slot (4), CRC-32 of the
+//! block with these 4 bytes zeroed (4), and zeros up to 4096.
 //!
-//! Behind it stand frames, each at a multiple of 8: magic (4 bytes), length of the payload (4),
-//! generation (8), sequence (8), kind (4), CRC-32 of the payload (4), zeros (4), CRC-32 (4), then
-//! the payload, then zeros to the next multiple of 8. The last checksum covers the number of the
-//! journal, the frame's offset and the head before it, so bytes of another file, of another
-//! place, or of an earlier use of the segment (which had a lower generation) are no frame.
+//! Frames follow, each aligned to 8 bytes: magic (4 bytes), payload length (4), generation (8),
+//! sequence (8), kind (4), CRC-32 of the payload (4), zeros (4), CRC-32 (4), payload, zero padding.
+//! The last checksum covers the journal id, the frame's offset and the preceding header fields, so
+//! bytes from another file or offset are not a valid frame. Frames from an earlier use of the
+//! segment have a lower generation.
 //!
-//! A frame of kind 1 is a group: records, written with one write and one sync. One of kind 2 is a
-//! seal: it has no payload, is not synced, and says that everything up to its sequence was. The
-//! next group takes its place.
+//! Kind 1 is a group: records written with one write and one fsync. Kind 2 is a seal: it has no
+//! payload, is not synced, and states that all groups up to its sequence were synced. The next
+//! group overwrites it.
 
 use std::ops::Range;
 
@@ -23,16 +22,16 @@ use super::record::Record;
 use crate::adapter::codec;
 use crate::adapter::codec::Undecodable;
 
-/// The first block of a segment.
+/// Size of a segment's header block.
 pub(super) const BLOCK: usize = 4096;
-/// Version of the segments that this program writes, and the highest that it reads.
+/// Segment format version that this build writes, and the highest that it reads.
 const VERSION: u32 = 1;
 const FILE_MAGIC: &[u8; 16] = b"holdfast journal";
 const FRAME_MAGIC: [u8; 4] = *b"HFjg";
 pub(super) const HEAD: usize = 40;
 const ALIGNMENT: usize = 8;
 
-/// Where a frame stands, which is part of what it is.
+/// A frame's position, which its header checksum covers.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place {
     pub(super) journal: u64,
@@ -55,7 +54,7 @@ impl Kind {
     }
 }
 
-/// A whole frame in a segment.
+/// A frame with valid checksums.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Frame {
     pub(super) generation: u64,
@@ -64,7 +63,7 @@ pub(super) struct Frame {
     pub(super) payload: Range<usize>,
 }
 
-/// The first block of a segment.
+/// Encodes a segment's header block.
 pub(super) fn block(journal: u64, slot: u32) -> Vec<u8> {
     let mut block = FILE_MAGIC.to_vec();
     block.extend_from_slice(&VERSION.to_be_bytes());
@@ -77,12 +76,12 @@ pub(super) fn block(journal: u64, slot: u32) -> Vec<u8> {
     block
 }
 
-/// Whether the first block of a segment is what was written.
+/// Checks that a segment's header block is intact and has this journal id and slot.
 pub(super) fn check_block(found: &[u8], journal: u64, slot: u32) -> Result<(), Undecodable> {
     let wrong = |what| Err(Undecodable::Segment(what));
-    let Some(found) = found.get(..BLOCK) else { return wrong("it is cut") };
+    let Some(found) = found.get(..BLOCK) else { return wrong("it is truncated") };
     if found[..16] != *FILE_MAGIC {
-        return wrong("it is no segment of a journal");
+        return wrong("it is not a journal segment");
     }
     let version = found[16..20].try_into().expect("a version has 4 bytes");
     codec::check_version(u32::from_be_bytes(version), VERSION)?;
@@ -97,7 +96,7 @@ pub(super) fn check_block(found: &[u8], journal: u64, slot: u32) -> Result<(), U
     }
 }
 
-/// Starts a group in `out`, which is complete after [`finish`].
+/// Encodes records into `out`, leaving space for the header that `finish` fills in.
 pub(super) fn begin(out: &mut Vec<u8>, records: &[Record]) {
     out.clear();
     out.resize(HEAD, 0);
@@ -106,7 +105,7 @@ pub(super) fn begin(out: &mut Vec<u8>, records: &[Record]) {
     }
 }
 
-/// Fills in the head of what [`begin`] has begun.
+/// Fills in the header of a frame started by `begin`, and pads the frame.
 pub(super) fn finish(out: &mut Vec<u8>, place: Place, sequence: u64, kind: Kind) {
     let length = u32::try_from(out.len() - HEAD).expect("groups are bounded by their queue");
     let payload = crc32fast::hash(&out[HEAD..]);
@@ -131,8 +130,8 @@ fn head_checksum(journal: u64, offset: u64, head: &[u8]) -> u32 {
     hash.finalize()
 }
 
-/// All whole frames of a segment, of whatever generation, in the order of their places. What is
-/// damaged is skipped: the next frame is looked for at each multiple of 8 behind it.
+/// Returns all valid frames of any generation, in file order. Skips damaged bytes by searching for
+/// a frame at every multiple of 8.
 pub(super) fn frames(segment: &[u8], journal: u64) -> Vec<Frame> {
     let (mut found, mut offset) = (Vec::new(), BLOCK);
     while offset + HEAD <= segment.len() {
@@ -168,7 +167,7 @@ fn frame(segment: &[u8], journal: u64, offset: usize) -> Option<Frame> {
     is_whole.then_some(Frame { generation: long(8), sequence: long(16), kind, payload })
 }
 
-/// The records of a frame.
+/// Decodes the records of a frame.
 pub(super) fn records(segment: &Bytes, frame: &Frame) -> Result<Vec<Record>, Undecodable> {
     Record::take_all(segment.slice(frame.payload.clone()))
 }
@@ -186,7 +185,7 @@ mod tests {
         [block(5, 1), group, vec![0; 64]].concat()
     }
 
-    /// Bytes that a released version wrote must be read for ever.
+    /// Bytes written by a released version must always decode.
     #[test]
     fn golden_bytes_of_a_segment() {
         let segment = segment(12);

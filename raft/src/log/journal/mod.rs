@@ -1,13 +1,16 @@
-//! The journal in front of the log's database. A commit of the database takes several writes in
-//! several places; a group in the journal is one write and one sync into a file that was made
-//! before. The database follows behind, without a sync of its own until a segment is to be used
-//! again. Must not know what the records mean. Next: `journal/record.rs`.
+//! The write-ahead journal in front of the log's database. A database commit takes several
+//! scattered writes, whereas a journal group takes one write and one fsync to a preallocated file.
 //!
 //! There are two segments, `raft-log-0.journal` and `raft-log-1.journal`. The writer fills one
-//! while everything in the other gets durable in the database; then the database gives that one
-//! its next generation, in the same transaction ([`Mark`]). Groups are numbered without a gap.
-//! What a start finds in the journal behind the database is brought into it, and both segments
-//! begin anew: no byte of an earlier life is ever taken for one of a later.
+//! while the flusher makes the other's contents durable in the database. The same transaction gives
+//! that segment a new generation in the `Checkpoint`, which frees it for reuse. Groups have
+//! consecutive sequence numbers. At startup, groups after the checkpoint are replayed and both
+//! segments get new generations, so stale bytes are never mistaken for new ones.
+//!
+//! - `record.rs`: the encoding of one change
+//! - `frame.rs`: the layout of a segment
+//! - `recovery.rs`: tells a torn write from corruption
+//! - `watermark.rs`: detects a segment that has lost its end
 
 mod frame;
 mod record;
@@ -32,33 +35,33 @@ pub(crate) use record::Record;
 use watermark::Watermark;
 
 pub(crate) const SEGMENTS: usize = 2;
-/// Version of the mark, and the highest that this program reads.
+/// Version of the checkpoint row, and the highest that this build reads.
 const MARK_VERSION: u32 = 1;
-/// Zeros that are written at once when a segment is made.
+/// Bytes of zeros per write when a segment is preallocated.
 const ZEROS: usize = 64 << 10;
-/// Bytes of a segment that are read at a time.
+/// Bytes per read of a segment.
 const READ_BYTES: usize = 64 << 10;
 
-/// How far the database has followed, as it says itself: its row is written in the transaction
-/// that it describes.
+/// The database's position in the journal. It is written in the same transaction as the records
+/// that it covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Mark {
-    /// Random number of the journal that belongs to this database.
+    /// Random id of the journal that belongs to this database.
     pub(crate) journal: u64,
-    /// The last group that is in the database.
+    /// Sequence number of the last group in the database.
     pub(crate) applied: u64,
-    /// In which generation each segment is used. Older groups in it are in the database.
+    /// The current generation of each segment. Groups of older generations are in the database.
     pub(crate) generations: [u64; SEGMENTS],
 }
 
 impl Mark {
-    /// Both segments may be filled anew, in this order.
+    /// Gives both segments new generations, so that they are reused in slot order.
     pub(crate) fn renew(&mut self) {
         let [one, two] = self.generations;
         self.generations = [one.max(two) + 1, one.max(two) + 2];
     }
 
-    /// One segment may be filled anew, after the other.
+    /// Gives one segment a new generation, so that it is reused after the other.
     pub(crate) fn renew_slot(&mut self, slot: usize) {
         let [one, two] = self.generations;
         self.generations[slot] = one.max(two) + 1;
@@ -83,12 +86,12 @@ impl Mark {
     }
 }
 
-/// The segments of a log, open.
+/// The open segment files of a log.
 pub(crate) struct Segments {
     files: [Segment; SEGMENTS],
-    /// The log's database.
+    /// Path of the log's database.
     log: PathBuf,
-    /// The length with which each was made. A segment may grow, and never shrinks.
+    /// Initial length of each segment. A segment may grow but never shrinks.
     bytes: u64,
     watermark: Option<Watermark>,
 }
@@ -104,14 +107,14 @@ fn path_of(log: &Path, slot: usize) -> PathBuf {
     log.with_file_name(format!("{stem}-{slot}.journal"))
 }
 
-/// Whether there is a part of a journal beside a log.
+/// Returns whether any journal file exists next to the database.
 pub(crate) fn is_beside(disk: &dyn Disk, log: &Path) -> io::Result<bool> {
     Ok(disk.holds_data(&path_of(log, 0))?
         || disk.holds_data(&path_of(log, 1))?
         || disk.holds_data(&watermark::path_of(log))?)
 }
 
-/// Whether a group was ever written to a journal beside a log. The first goes to segment 0.
+/// Returns whether a group was ever written to the journal. The first one goes to segment 0.
 pub(crate) fn was_used(disk: &dyn Disk, log: &Path) -> Result<bool, StartError> {
     let path = path_of(log, 0);
     if !disk.holds_data(&path).map_err(|source| StartError::Io { path, source })? {
@@ -122,12 +125,12 @@ pub(crate) fn was_used(disk: &dyn Disk, log: &Path) -> Result<bool, StartError> 
 }
 
 fn slot_number(slot: usize) -> u32 {
-    u32::try_from(slot).expect("there are two")
+    u32::try_from(slot).expect("there are only two slots")
 }
 
 impl Segments {
-    /// Makes both, of `bytes` each, and the mark of a database that they belong to. Nothing is in
-    /// them, and the database does not know them yet.
+    /// Creates two empty segments of `bytes` each. Returns them with the initial checkpoint, which
+    /// the caller must store in the database.
     pub(crate) fn create(
         disk: &dyn Disk,
         log: &Path,
@@ -137,7 +140,7 @@ impl Segments {
         for slot in 0..SEGMENTS {
             let path = path_of(log, slot);
             let io = |source| StartError::Io { path: path.clone(), source };
-            // Under another name until it is whole, as the database.
+            // Use a temporary name until the file is complete.
             let unfinished = path.with_extension("new");
             let file = open_file(disk, &unfinished)?;
             write_empty(file.as_ref(), journal, slot, bytes).map_err(io)?;
@@ -148,7 +151,7 @@ impl Segments {
         Ok((Self::open(disk, log, bytes)?, mark))
     }
 
-    /// Opens those that the database knows, which were made of `bytes` each.
+    /// Opens existing segments that were created with `bytes` each.
     pub(crate) fn open(disk: &dyn Disk, log: &Path, bytes: usize) -> Result<Self, StartError> {
         Ok(Self {
             files: [Segment::open(disk, log, 0)?, Segment::open(disk, log, 1)?],
@@ -158,7 +161,7 @@ impl Segments {
         })
     }
 
-    /// Gives segments that were cut short their length again, once their loss is accepted.
+    /// Restores the length of truncated segments, after the data loss has been accepted.
     pub(crate) fn extend(&self) -> io::Result<()> {
         for segment in self.files.iter().filter(|segment| segment.len < self.bytes) {
             segment.file.set_len(self.bytes)?;
@@ -167,13 +170,14 @@ impl Segments {
         Ok(())
     }
 
-    /// What the journal holds behind `mark`, and the last group of it.
+    /// Returns the records after `checkpoint` and the last sequence number. Fails on any
+    /// corruption.
     pub(crate) fn tail(&self, mark: &Mark) -> Result<(Vec<Record>, u64), StartError> {
         let Tail { records, last, damage } = self.up_to_damage(mark)?;
         damage.map_or(Ok((records, last)), Err)
     }
 
-    /// The same as far as it is whole, for those who look at damage or give up what is behind it.
+    /// Like `tail`, but returns the intact records together with the corruption, for offline tools.
     pub(crate) fn up_to_damage(&self, mark: &Mark) -> Result<Tail, StartError> {
         let mut images = Vec::new();
         for (slot, segment) in self.files.iter().enumerate() {
@@ -184,7 +188,7 @@ impl Segments {
         }
         let watermark = self.watermark.filter(|noted| noted.journal == mark.journal);
         if watermark.is_some_and(|noted| mark.generations.iter().all(|it| noted.generation > *it)) {
-            return Err(corrupt(&self.log, "it is older than the journal beside it"));
+            return Err(corrupt(&self.log, "it is older than its journal"));
         }
         let (records, last, damage) = match recovery::tail(&images, mark) {
             Ok((records, last)) => {
@@ -196,33 +200,33 @@ impl Segments {
                 (records, last, Some(damage))
             }
         };
-        // A cut explains any other damage, and is the only sign of it without a watermark.
+        // Truncation explains any other damage, and without a watermark it is the only sign of it.
         Ok(Tail { records, last, damage: self.cut_short().or(damage) })
     }
 
     fn cut_short(&self) -> Option<StartError> {
         let Segment { path, len, .. } = self.files.iter().find(|file| file.len < self.bytes)?;
-        Some(corrupt(path, format!("it is cut to {len} of {} bytes", self.bytes)))
+        Some(corrupt(path, format!("it is truncated to {len} of {} bytes", self.bytes)))
     }
 
-    /// Groups behind `last` that were synced. Those of a generation that is over are in the
-    /// database, or were given up by a recovery.
+    /// Returns an error if the watermark shows synced groups after `last`. A watermark of an old
+    /// generation is ignored: its groups are in the database or were discarded by a recovery.
     fn lost_end(&self, noted: Watermark, mark: &Mark, last: u64) -> Option<StartError> {
         let slot = mark.generations.iter().position(|it| *it == noted.generation)?;
         (noted.sequence > last).then(|| {
             let reason =
-                format!("groups {} to {} were synced, and are gone", last + 1, noted.sequence);
+                format!("groups {} to {} were synced but are missing", last + 1, noted.sequence);
             corrupt(&self.files[slot].path, reason)
         })
     }
 }
 
-/// What a journal holds behind a mark.
+/// The journal's contents after a checkpoint.
 pub(crate) struct Tail {
     pub(crate) records: Vec<Record>,
-    /// The last group of them.
+    /// Sequence number of the last intact group.
     pub(crate) last: u64,
-    /// What stands between them and further groups that were promised.
+    /// The corruption, if any, that makes further acknowledged groups unreadable.
     pub(crate) damage: Option<StartError>,
 }
 
@@ -254,7 +258,8 @@ impl Segment {
     fn read(&self) -> Result<Bytes, StartError> {
         let io = |source| StartError::Io { path: self.path.clone(), source };
         let length = usize::try_from(self.len).map_err(|error| io(io::Error::other(error)))?;
-        // Zeros that are never written to take no memory, and a young segment has little else.
+        // Copy only non-zero pieces: untouched zero pages use no memory, and a new segment is
+        // mostly zeros.
         let (mut image, mut buffer) = (vec![0; length], vec![0; READ_BYTES.min(length)]);
         for (offset, piece) in (0..).step_by(READ_BYTES).zip(image.chunks_mut(READ_BYTES)) {
             let read = &mut buffer[..piece.len()];
@@ -267,7 +272,7 @@ impl Segment {
     }
 }
 
-/// The writing end of the journal.
+/// Appends groups to the journal.
 pub(crate) struct Journal {
     segments: Segments,
     watermark: Box<dyn File>,
@@ -275,13 +280,13 @@ pub(crate) struct Journal {
     slot: usize,
     generation: u64,
     offset: u64,
-    /// Of the last group.
+    /// Sequence number of the last group.
     sequence: u64,
     group: Vec<u8>,
 }
 
 impl Journal {
-    /// A journal in whose segments nothing is that `mark` does not cover.
+    /// Starts writing at segment 0. `checkpoint` must cover everything in the segments.
     pub(crate) fn new(
         disk: &dyn Disk,
         segments: Segments,
@@ -298,37 +303,37 @@ impl Journal {
             sequence: mark.applied,
             group: Vec::new(),
         };
-        // Now, so that the file has its block before the disk can be full.
+        // Write it now, so that its block is allocated before the disk can fill up.
         journal.note().map_err(|source| StartError::Io { path, source })?;
         Ok(journal)
     }
 
-    /// The segment that is being filled.
+    /// Returns the slot of the segment being filled.
     pub(crate) fn slot(&self) -> usize {
         self.slot
     }
 
-    /// The last group that was written.
+    /// Returns the sequence number of the last written group.
     pub(crate) fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// Prepares a group. Returns whether the segment has room for it; an empty segment always
-    /// has, and grows.
+    /// Encodes a group and returns whether it fits the current segment. An empty segment takes any
+    /// group and grows if needed.
     pub(crate) fn stage(&mut self, records: &[Record]) -> bool {
         frame::begin(&mut self.group, records);
         let end = self.offset + self.group.len() as u64;
         end <= self.segments.files[self.slot].len || self.offset == frame::BLOCK as u64
     }
 
-    /// Goes on in the other segment, which was given `generation` for that.
+    /// Switches to the other segment, whose new generation is `generation`.
     pub(crate) fn roll(&mut self, generation: u64) {
         self.slot = (self.slot + 1) % SEGMENTS;
         self.generation = generation;
         self.offset = frame::BLOCK as u64;
     }
 
-    /// Writes and syncs what was staged.
+    /// Writes and syncs the staged group.
     pub(crate) fn commit(&mut self) -> io::Result<()> {
         let (place, sequence) = (self.place(), self.sequence + 1);
         frame::finish(&mut self.group, place, sequence, Kind::Group);
@@ -346,8 +351,9 @@ impl Journal {
         Watermark { journal, generation, sequence }.write(self.watermark.as_ref())
     }
 
-    /// Says that all groups were synced. Without it damage to the last one would look like a
-    /// write that was cut short; it costs no sync, and the next group takes its place.
+    /// Writes a seal, which records that all groups were synced. Without it, corruption of the last
+    /// group would look like a torn write. The seal is not synced, and the next group overwrites
+    /// it.
     pub(crate) fn seal(&mut self) -> io::Result<()> {
         let place = self.place();
         frame::begin(&mut self.group, &[]);

@@ -1,14 +1,14 @@
-//! One change of the log, in the bytes in which the journal keeps it. Must not know files.
-//! Next: `frame.rs`.
+//! The journal's encoding of one change to the log.
 //!
-//! Layout, all numbers big endian: kind (1 byte), length of the body (4 bytes), a number
-//! (8 bytes), body. By kind the number and the body are
-//! - 1, entry: its index; a `holdfast.raft.Entry`;
-//! - 2, vote: 0; a `holdfast.raft.Vote`;
-//! - 3, truncation: the first index that goes; nothing;
-//! - 4, purge: the last index that goes; its `holdfast.raft.LogId`;
-//! - 5, committed position: 0; a `holdfast.raft.LogId`;
-//! - 6, row of `raft_meta`: length of the key; key and row.
+//! Layout, big endian: kind (1 byte), body length (4), a number (8), body. The number and the body
+//! depend on the kind:
+//!
+//! - 1, entry: its index; a `holdfast.raft.Entry`
+//! - 2, vote: 0; a `holdfast.raft.Vote`
+//! - 3, truncation: the first removed index; empty
+//! - 4, purge: the last removed index; its `holdfast.raft.LogId`
+//! - 5, commit index: 0; a `holdfast.raft.LogId`
+//! - 6, row of `raft_meta`: the key's length; the key and the row
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ use crate::adapter::codec::Undecodable;
 
 const HEAD: usize = 13;
 
-/// One change of the log, in the order in which the changes were decided.
+/// One change to the log. Records must be applied in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Record {
     Entry {
@@ -28,8 +28,8 @@ pub(crate) enum Record {
     Truncate {
         first: u64,
     },
-    /// Drops everything up to `last`, and remembers its id: without it a restart would look for
-    /// entries that are gone.
+    /// Drops everything up to `last` and stores its id, so that a restart does not look for the
+    /// purged entries.
     Purge {
         last: u64,
         id: Bytes,
@@ -43,7 +43,7 @@ pub(crate) enum Record {
 }
 
 impl Record {
-    /// Bytes that it takes in the journal.
+    /// Returns the encoded size in bytes.
     pub(crate) fn len(&self) -> usize {
         HEAD + match self {
             Self::Entry { row, .. } => row.len(),
@@ -71,7 +71,7 @@ impl Record {
         out.extend_from_slice(parts[1]);
     }
 
-    /// The records of a group.
+    /// Decodes all records of a group.
     pub(super) fn take_all(mut bytes: Bytes) -> Result<Vec<Self>, Undecodable> {
         let mut records = Vec::new();
         while !bytes.is_empty() {
@@ -81,7 +81,7 @@ impl Record {
     }
 
     fn take(bytes: &mut Bytes) -> Result<Self, Undecodable> {
-        let short = || Undecodable::Encoding("a record of the journal is cut".to_owned());
+        let short = || Undecodable::Encoding("a journal record is truncated".to_owned());
         let head: [u8; HEAD] = match bytes.get(..HEAD) {
             Some(head) => head.try_into().expect("it has this length"),
             None => return Err(short()),
@@ -130,7 +130,7 @@ mod tests {
         ]
     }
 
-    /// Bytes that a released version wrote must decode for ever.
+    /// Bytes written by a released version must always decode.
     #[test]
     fn golden_bytes_of_records() {
         let mut found = Vec::new();

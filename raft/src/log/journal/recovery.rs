@@ -1,31 +1,32 @@
-//! Recovers the journal when a node starts.
+//! Recovers the journal at startup.
 //!
-//! A group is begun only after the one before it was synced. So everything behind the last whole
-//! group is what a power cut took before it was promised; whatever is missing before it, or
-//! before a seal, was promised, and its loss is damage that no start may hide.
+//! A group is written only after the previous one was synced. Bytes after the last intact group are
+//! therefore a torn write that was never acknowledged, and are dropped. A group that is missing
+//! before an intact group or a seal was acknowledged, so its loss is reported as corruption.
 
 use bytes::Bytes;
 
 use super::frame::{self, Kind};
 use super::{Mark, Record, SEGMENTS};
 
-/// Why the journal cannot be used.
+/// Corruption of the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Damage {
     pub(super) slot: usize,
     pub(super) reason: String,
-    /// The records before it, and their last group; none when the journal is not this log's.
+    /// The records before the damage and their last sequence number. `None` if the journal does not
+    /// match the database.
     pub(super) whole: Option<(Vec<Record>, u64)>,
 }
 
-/// The records behind `mark`, and the last group that they come from.
+/// Returns the records after `checkpoint` and the sequence number of their last group.
 pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), Damage> {
     let newest = mark.generations.iter().max().copied().unwrap_or_default();
     let (mut found, mut records) = (Vec::new(), Vec::new());
     for (slot, image) in images.iter().enumerate() {
         for frame in frame::frames(image, mark.journal) {
             if frame.generation > newest {
-                let reason = "it is newer than the log beside it, which is an old copy".to_owned();
+                let reason = "it is newer than the log database, which is an old copy".to_owned();
                 return Err(Damage { slot, reason, whole: None });
             }
             if frame.generation == mark.generations[slot] {
@@ -33,7 +34,7 @@ pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), 
             }
         }
     }
-    // Stable, so that the frames of a segment stay in the order of their places.
+    // The sort is stable, so each segment's frames stay in file order.
     found.sort_by_key(|(_, frame)| frame.generation);
     let mut last = mark.applied;
     for (mut slot, frame) in found {
@@ -53,10 +54,13 @@ pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), 
                 if frame.payload.start == frame::BLOCK + frame::HEAD {
                     slot = (slot + 1) % SEGMENTS;
                 }
-                format!("group {next} is damaged or gone, group {} is whole", frame.sequence)
+                format!(
+                    "group {next} is damaged or missing, but group {} is intact",
+                    frame.sequence
+                )
             }
             Kind::Seal if frame.sequence > last => {
-                format!("group {next} is damaged, and it was synced")
+                format!("group {next} was synced but is damaged")
             }
             Kind::Seal => continue,
         };
@@ -73,7 +77,7 @@ mod tests {
     const JOURNAL: u64 = 7;
     const SIZE: usize = BLOCK + 1024;
 
-    /// A segment in memory, written as the journal writes it.
+    /// An in-memory segment, written as the journal writes it.
     struct Slot {
         image: Vec<u8>,
         end: usize,
@@ -107,7 +111,7 @@ mod tests {
             slot
         }
 
-        /// The next use of the segment; what it held stays until it is written over.
+        /// Starts reusing the segment. Old contents remain until they are overwritten.
         fn again(mut self) -> Self {
             self.end = BLOCK;
             self
@@ -118,7 +122,7 @@ mod tests {
         Mark { journal: JOURNAL, applied, generations }
     }
 
-    /// The groups behind the mark.
+    /// Returns the sequence numbers of the groups after the checkpoint.
     fn read(one: &[u8], two: &[u8], mark: &Mark) -> Result<Vec<u64>, Damage> {
         let images = [Bytes::copy_from_slice(one), Bytes::copy_from_slice(two)];
         let (records, last) = tail(&images, mark)?;
@@ -138,7 +142,7 @@ mod tests {
         assert_eq!(both(&mark(0, [3, 4])), Ok(vec![1, 2, 3, 4, 5, 6]));
         assert_eq!(both(&mark(4, [3, 4])), Ok(vec![5, 6]));
         assert_eq!(both(&mark(6, [3, 4])), Ok(vec![]));
-        // The first one was given its next generation, and nothing was written to it yet.
+        // The first segment has a new generation but has not been rewritten yet.
         assert_eq!(both(&mark(4, [5, 4])), Ok(vec![5, 6]));
         let mut again = Slot { image: one.image.clone(), end: one.end }.again();
         again.group(5, 7);
@@ -146,7 +150,7 @@ mod tests {
         both(&mark(1, [2, 1])).unwrap_err();
     }
 
-    /// Bytes of an earlier use are never a group, wherever the last write was torn.
+    /// Stale bytes are never taken for a group, wherever the last write is torn.
     #[test]
     fn last_group_is_cut_where_it_is_torn() {
         let fresh = Slot::groups(3, 1..=3);
@@ -166,7 +170,7 @@ mod tests {
                 let expected = if image == slot.image { vec![1, 2, 3, 4] } else { vec![1, 2, 3] };
                 let found = read(&image, &other.image, &mark(0, [3, 4]));
                 assert_eq!(found, Ok(expected), "{torn}");
-                // The other way round, as a disk may do it.
+                // A disk may also persist the end of a write but not its start.
                 let image = [&before[..torn], &slot.image[torn..]].concat();
                 let expected = if image == slot.image { vec![1, 2, 3, 4] } else { vec![1, 2, 3] };
                 assert_eq!(read(&image, &other.image, &mark(0, [3, 4])), Ok(expected), "{torn}");
@@ -187,7 +191,7 @@ mod tests {
             let found = read(&image, &other.image, &mark(0, [3, 4]));
             if place < slot.end && is_in_a_group(place) {
                 assert!(found.is_err(), "{place}: {found:?}");
-                // Whatever the database has already is not needed any more.
+                // Damage to groups that are already in the database is harmless.
                 assert_eq!(read(&image, &other.image, &mark(4, [3, 4])), Ok(vec![]));
             } else {
                 assert_eq!(found, Ok(vec![1, 2, 3, 4]), "{place}");
@@ -204,7 +208,7 @@ mod tests {
         }
     }
 
-    /// The zeros up to the next multiple of 8 belong to nobody: 83 bytes fill 88.
+    /// Returns false for padding: a group of 83 bytes is padded to 88.
     fn is_in_a_group(place: usize) -> bool {
         (place - BLOCK) % 88 < 83
     }

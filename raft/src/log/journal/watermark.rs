@@ -1,10 +1,10 @@
-//! The last group that was synced, noted in a file of its own, `raft-log.watermark`. A segment
-//! whose end was zeroed, or that was replaced by an older copy, looks like one to which less was
-//! written; only a second file can tell.
+//! Records the last synced group in a separate file, `raft-log.watermark`. A segment whose end was
+//! zeroed, or that was replaced by an older copy, looks like one with fewer writes; only a second
+//! file can reveal that.
 //!
-//! The note is written after the group's sync and is never synced itself, so it costs no wait. A
-//! power cut may leave it behind the journal or torn, never ahead. It holds, big endian: the number
-//! of the journal (8 bytes), generation (8), sequence (8), CRC-32 of these (4).
+//! The watermark is written after the group's fsync and is never synced itself, so it adds no wait.
+//! After a power failure it may be stale or torn, but never ahead of the journal. Layout, big
+//! endian: journal id (8 bytes), generation (8), sequence (8), CRC-32 of these (4).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::log::database::open_file;
 
 const BYTES: usize = 28;
 
-/// Group `sequence` of `journal` was synced, to the segment of `generation`.
+/// States that group `sequence` of `journal` was synced to the segment of `generation`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Watermark {
     pub(super) journal: u64,
@@ -28,7 +28,7 @@ pub(super) fn path_of(log: &Path) -> PathBuf {
 }
 
 impl Watermark {
-    /// None where there is no whole one: older versions write none.
+    /// Returns `None` if the file is torn or missing; older builds do not write it.
     pub(super) fn read(disk: &dyn Disk, log: &Path) -> Result<Option<Self>, StartError> {
         let path = path_of(log);
         let io = |source| StartError::Io { path: path.clone(), source };

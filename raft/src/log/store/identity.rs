@@ -1,5 +1,4 @@
-//! Whose directory it is: rows that stand beside the log in its file. Must not know what the
-//! entries mean.
+//! Accessors for the metadata stored with the log: the directory's identity and the store ids.
 
 use std::io;
 use std::sync::Arc;
@@ -16,36 +15,36 @@ use crate::machine::Machine;
 use crate::membership::peers::Stores;
 
 impl<M: Machine> LogStore<M> {
-    /// The owner of the directory, if it has one.
+    /// Returns the identity of the directory's owner, if it has one.
     pub(crate) fn identity(&self) -> Option<wire::Identity> {
         self.shared.memory.read().identity.clone()
     }
 
-    /// Makes `identity` durable, then visible.
+    /// Stores the identity. It becomes visible only once it is durable.
     pub(crate) async fn set_identity(&self, identity: wire::Identity) -> io::Result<()> {
         self.write(Change::Meta(IDENTITY, identity.encode_to_vec().into())).await?;
         self.shared.memory.write().identity = Some(identity);
         Ok(())
     }
 
-    /// The random number of the directory, if it has one.
+    /// Returns the directory's store id, if it has one.
     pub(crate) fn store(&self) -> Option<u64> {
         self.shared.memory.read().store
     }
 
-    /// Makes the number of the directory durable, then visible.
+    /// Stores the directory's store id. It becomes visible only once it is durable.
     pub(crate) async fn set_store(&self, store: u64) -> io::Result<()> {
         self.write(Change::Meta(STORE, store.to_be_bytes().to_vec().into())).await?;
         self.shared.memory.write().store = Some(store);
         Ok(())
     }
 
-    /// The directories of the members, as they were last written.
+    /// Returns the members' store ids as they were when the log was opened.
     pub(crate) fn stores(&self) -> Stores {
         self.shared.memory.read().stores.clone()
     }
 
-    /// Makes what is known of the members' directories durable.
+    /// Stores the members' store ids durably.
     pub(crate) async fn set_stores(&self, stores: &Stores) -> io::Result<()> {
         let known = |(node, store): (&u64, &u64)| wire::KnownStore { node: *node, store: *store };
         let stores = stores.iter().map(known).collect();
@@ -53,12 +52,12 @@ impl<M: Machine> LogStore<M> {
         self.write(Change::Meta(STORES, row.encode_to_vec().into())).await
     }
 
-    /// Whether anything was ever promised from this directory, as it changes.
+    /// Returns the shared flag that is set once this directory has stored a vote or an entry.
     pub(crate) fn stake(&self) -> Arc<AtomicBool> {
         self.shared.stake.clone()
     }
 
-    /// The newest membership that was in the log when it was opened, committed or not.
+    /// Returns the newest membership, committed or not, that the log held when it was opened.
     pub(crate) fn membership(&self) -> Option<Membership> {
         self.shared.memory.read().membership.clone()
     }

@@ -1,5 +1,5 @@
-//! The log in memory: positions, sizes, and the newest entries, each as soon as it was appended.
-//! Older entries stand in the database alone. Must not know files.
+//! The log's in-memory part: positions, the size of every entry, and a cache of the newest entries.
+//! Older entries are only in the database.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -15,20 +15,20 @@ use crate::log::rows::Stored;
 use crate::machine::Machine;
 use crate::membership::peers::Stores;
 
-/// What is readable. May be ahead of the disk by what is queued, except for votes.
+/// The readable state of the log. Except for votes, it may be ahead of the disk by the queued
+/// changes.
 pub(super) struct Memory<M: Machine> {
     entries: BTreeMap<u64, Entry<M>>,
-    /// Bytes of `entries`, and how many may stay.
+    /// Total size of `entries`, limited by `cache_bytes`.
     cached: u64,
     cache_bytes: u64,
-    /// For each entry that is not purged, from index `base` on: the bytes up to its end, counted
-    /// from a place before all of them.
+    /// Cumulative size at the end of each retained entry, starting with index `base`.
     ends: VecDeque<u64>,
     base: u64,
-    /// Where the first of them begins.
+    /// Cumulative size at the start of entry `base`.
     start: u64,
     last: Option<LogId>,
-    /// The newest one of the log when it was opened.
+    /// The newest membership in the log when it was opened.
     pub(super) membership: Option<Membership>,
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
@@ -39,7 +39,7 @@ pub(super) struct Memory<M: Machine> {
 }
 
 impl<M: Machine> Memory<M> {
-    /// What was stored, after a look for gaps.
+    /// Builds the cache from the stored log and checks it for gaps.
     pub(super) fn of(
         stored: Stored<M>,
         path: &Path,
@@ -80,41 +80,42 @@ impl<M: Machine> Memory<M> {
         self.vote.is_some() || self.purged.is_some() || self.last.is_some()
     }
 
-    /// The lowest index that was not purged.
+    /// Returns the lowest index that was not purged.
     pub(super) fn first(&self) -> u64 {
         self.purged.map_or(0, |purged| purged.index + 1)
     }
 
-    /// The last entry, purged or not.
+    /// Returns the last entry, even if it was purged.
     pub(super) fn last(&self) -> Option<LogId> {
         self.last.max(self.purged)
     }
 
-    /// Bytes of the entries behind `index` that are not purged.
+    /// Returns the total size of the retained entries after `index`.
     pub(super) fn bytes_behind(&self, index: Option<u64>) -> u64 {
         let place = index.and_then(|index| index.checked_sub(self.base));
         let until = place.map_or(Some(&self.start), |place| self.ends.get(to_usize(place)));
         until.map_or(0, |until| self.total() - until)
     }
 
-    /// The lowest index such that the entries behind it take at most `bytes`; none while all do.
+    /// Returns the lowest index whose later entries take at most `bytes`, or `None` if the whole
+    /// log does.
     pub(super) fn index_leaving(&self, bytes: u64) -> Option<u64> {
         let total = self.total();
         let place = self.ends.partition_point(|end| total - end > bytes);
         (total - self.start > bytes).then(|| self.base + place as u64)
     }
 
-    /// Where the last entry ends.
+    /// Returns the cumulative size at the end of the last entry.
     fn total(&self) -> u64 {
         self.ends.back().copied().unwrap_or(self.start)
     }
 
-    /// From here on the entries are in memory.
+    /// Returns the index of the first cached entry, or `u64::MAX` if there is none.
     pub(super) fn first_cached(&self) -> u64 {
         self.entries.first_key_value().map_or(u64::MAX, |(index, _)| *index)
     }
 
-    /// The entries of a range that are in memory.
+    /// Returns the cached entries in a range.
     pub(super) fn range(
         &self,
         range: std::ops::Range<u64>,
@@ -122,7 +123,7 @@ impl<M: Machine> Memory<M> {
         self.entries.range(range).map(|(_, entry)| entry)
     }
 
-    /// The index behind the last entry.
+    /// Returns one past the last index.
     pub(super) fn end(&self) -> u64 {
         self.base + self.ends.len() as u64
     }
@@ -142,8 +143,8 @@ impl<M: Machine> Memory<M> {
         self.entries.insert(index, entry);
     }
 
-    /// Lets go of the oldest entries in memory that the database has, which are those below
-    /// `stored`, until the rest is small enough.
+    /// Evicts the oldest entries until the cache fits its limit. Only entries below `stored`, which
+    /// the database has, are evicted.
     pub(super) fn evict(&mut self, stored: u64) {
         while self.cached > self.cache_bytes
             && self.entries.len() > 1
@@ -154,7 +155,7 @@ impl<M: Machine> Memory<M> {
         }
     }
 
-    /// Drops `first` and everything after it; `last` is what is left then.
+    /// Drops `first` and everything after it. `last` is the id of the last remaining entry.
     pub(super) fn truncate(&mut self, first: u64, last: Option<LogId>) {
         if first >= self.end() {
             return;
@@ -186,7 +187,7 @@ impl<M: Machine> Memory<M> {
     }
 }
 
-/// A place that is not in any list where it is too large for one.
+/// Converts an offset, saturating to a value that is out of bounds for any list.
 fn to_usize(place: u64) -> usize {
     usize::try_from(place).unwrap_or(usize::MAX)
 }

@@ -1,13 +1,13 @@
-//! The replicated log, with votes and the directory's identity, as the consensus library wants
-//! it. The newest entries are cached in memory; writes go to the one writer (`log_writer.rs`),
-//! which owns the files. Must not know the network or the machine's state.
+//! openraft's log storage: entries, votes and the directory's identity. The newest entries are
+//! cached in `memory.rs`, `identity.rs` has the metadata accessors, and all writes go to the writer
+//! in `log/writer.rs`.
 //!
-//! Rules that keep it right:
-//! - an entry is readable when `append` returns, and acknowledged only after its commit;
-//! - votes, entries, truncations and purges go through one queue, so they reach the disk in
-//!   the order in which they were decided;
-//! - a vote is shown to readers only after its commit, or once it follows from one that is;
-//! - the queue has a byte budget, and waiting for it suspends the caller, never its thread.
+//! Invariants:
+//!
+//! - An entry is readable when `append` returns, but acknowledged only once it is durable.
+//! - Votes, entries, truncations and purges share one queue, so they reach the disk in order.
+//! - A vote is visible only once it is durable, or implied by a durable vote.
+//! - The queue has a byte budget. Waiting for it suspends the caller and never blocks a thread.
 
 mod identity;
 mod memory;
@@ -44,7 +44,7 @@ use crate::machine::Machine;
 
 use memory::{Memory, size};
 
-/// The log of one node. Clones are handles on the same log.
+/// A node's log. Clones share the same log.
 pub(crate) struct LogStore<M: Machine> {
     shared: Arc<Shared<M>>,
 }
@@ -52,7 +52,7 @@ pub(crate) struct LogStore<M: Machine> {
 struct Shared<M: Machine> {
     memory: RwLock<Memory<M>>,
     queue: mpsc::UnboundedSender<Request<M>>,
-    /// The newest committed position, for the writer to take along.
+    /// The newest commit index, which the writer includes in its next group.
     committed: Arc<Mutex<Option<Bytes>>>,
     /// Queue space, one permit per KiB.
     budget: Arc<Semaphore>,
@@ -61,7 +61,7 @@ struct Shared<M: Machine> {
     times: Arc<Mutex<CommitTimes>>,
     rows: Arc<Rows>,
     executor: Arc<dyn Executor>,
-    /// Whether anything was ever promised from this directory.
+    /// Whether this directory has ever stored a vote or an entry.
     stake: Arc<AtomicBool>,
 }
 
@@ -132,37 +132,38 @@ impl<M: Machine> LogStore<M> {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Last entry that the log no longer holds.
+    /// Returns the last purged entry.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.shared.memory.read().purged
     }
 
-    /// The lowest index that was not purged.
+    /// Returns the lowest index that was not purged.
     pub(crate) fn first(&self) -> u64 {
         self.shared.memory.read().first()
     }
 
-    /// Bytes of the entries behind `index` that the log holds.
+    /// Returns the total size of the retained entries after `index`.
     pub(crate) fn bytes_behind(&self, index: Option<u64>) -> u64 {
         self.shared.memory.read().bytes_behind(index)
     }
 
-    /// The lowest index such that the entries behind it take at most `bytes`; none while all do.
+    /// Returns the lowest index whose later entries take at most `bytes`, or `None` if the whole
+    /// log does.
     pub(crate) fn index_leaving(&self, bytes: u64) -> Option<u64> {
         self.shared.memory.read().index_leaving(bytes)
     }
 
-    /// Median of the recent groups, each of which is one synced write.
+    /// Returns the median duration of recent group commits.
     pub(crate) fn commit_p50(&self) -> Option<Duration> {
         self.shared.times.lock().p50()
     }
 
-    /// 99th percentile of the recent groups.
+    /// Returns the 99th percentile of the duration of recent group commits.
     pub(crate) fn commit_p99(&self) -> Option<Duration> {
         self.shared.times.lock().p99()
     }
 
-    /// When the commit began that has not returned yet.
+    /// Returns the start of the write in progress, if any.
     pub(crate) fn writing_since(&self) -> Option<Instant> {
         self.shared.times.lock().writing_since
     }
@@ -172,7 +173,7 @@ impl<M: Machine> LogStore<M> {
         self.write(Change::Close).await
     }
 
-    /// Entries that are no longer in memory.
+    /// Reads evicted entries from the database.
     async fn old(&self, range: Range<u64>, bytes: usize) -> io::Result<Vec<Entry<M>>> {
         if range.is_empty() {
             return Ok(Vec::new());
@@ -184,7 +185,7 @@ impl<M: Machine> LogStore<M> {
     }
 
     async fn permit(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
-        // Capped, so that one request above the whole budget waits for an empty queue only.
+        // Capped, so that a request larger than the budget only waits for an empty queue.
         let cost = kib(bytes).clamp(1, self.shared.budget_kib);
         self.shared.budget.clone().acquire_many_owned(cost).await.map_err(io::Error::other)
     }
@@ -237,9 +238,9 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
         Ok(self.shared.memory.read().vote)
     }
 
-    /// At least one entry, and no more than fit into one message. Nothing if the first is purged:
-    /// the library would send what is left as if nothing was missing before it. A stream to a
-    /// follower may ask for that, while the library has already turned to the snapshot.
+    /// Returns as many entries as fit one message, but at least one. Returns none if `start` is
+    /// purged, because openraft would send the rest as if there were no gap. A replication stream
+    /// can ask for that after openraft has already switched to a snapshot.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry<M>>> {
         let limit = self.shared.append_bytes;
         let old = {
@@ -261,18 +262,18 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
             start..end.min(memory.end()).min(memory.first_cached())
         };
         let entries = self.old(old, limit).await?;
-        // Purged while they were read.
+        // The first entries may have been purged during the read.
         let is_whole = entries.first().is_some_and(|entry| entry.index() == start);
         Ok(if is_whole { entries } else { Vec::new() })
     }
 }
 
-/// Whether two votes are for the same candidate in the same term.
+/// Returns whether two votes are for the same candidate in the same term.
 fn is_same(one: &Vote, other: &Vote) -> bool {
     one.leader_id() == other.leader_id()
 }
 
-/// The first index of a range, and the one behind its last.
+/// Converts range bounds to an inclusive start and an exclusive end.
 fn limits(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -299,9 +300,9 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
         self.clone()
     }
 
-    /// A leadership that follows from a vote which is durable here promises nothing new: after a
-    /// restart that vote excludes every other leader of its term just as well. It rides with the
-    /// next commit, which saves one sync on the leader and one on the voter in each election.
+    /// Saves a vote durably. The exception is a vote that merely commits the one already on disk:
+    /// that one excludes every other leader of the term just as well after a restart. Deferring it
+    /// to the next group saves one fsync on the leader and on each voter per election.
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.shared.stake.store(true, Ordering::Release);
         let row = codec::vote_to_wire(vote).encode_to_vec().into();
@@ -316,8 +317,8 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
         Ok(())
     }
 
-    /// Rides with the next commit, and wakes nobody: losing it only means that a restarted node
-    /// learns again from the leader how far the log is committed.
+    /// Defers the write to the next group. If it is lost, a restarted node learns the commit index
+    /// from the leader again.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.shared.memory.write().committed = committed;
         if let Some(committed) = committed {
@@ -360,8 +361,8 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
         self.write(Change::Truncate { first }).await
     }
 
-    /// Not awaited: the queue keeps the order, and the snapshot that covers these entries is
-    /// durable already.
+    /// Does not wait for the write: the queue preserves order, and the snapshot that covers these
+    /// entries is already durable.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         {
             let mut memory = self.shared.memory.write();

@@ -1,4 +1,4 @@
-//! What a scenario does to its world, step by step.
+//! The steps and queries for scripted scenarios.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::checks::{self, Acknowledged, Running};
 use crate::support::disk::SimDisk;
 use crate::support::register::put;
 
-/// An answer that may never come.
+/// The result of an operation, or `None` while it is pending.
 pub(crate) type Answer = Arc<Mutex<Option<Result<LogIndex, ProposeError>>>>;
 
 impl World {
@@ -25,12 +25,12 @@ impl World {
         self.nodes.lock().get(&id).map(|node| node.status())
     }
 
-    /// The round trip that one node has measured to another.
+    /// Returns the round-trip time that one node has measured to another.
     pub(crate) fn round_trip(&self, from: u64, to: u64) -> Option<Duration> {
         self.running(from).membership().iter().find(|member| member.id.0 == to)?.round_trip
     }
 
-    /// Writes keys on a node that leads.
+    /// Writes keys on a leader and runs until all are acknowledged.
     pub(crate) fn write(&mut self, id: u64, keys: Range<u64>) {
         let Running { node, runtime } = self.running(id);
         let acknowledged = self.acknowledged.clone();
@@ -50,7 +50,7 @@ impl World {
         self.nodes.lock()[&id].clone()
     }
 
-    /// Asks a node for a write that need not succeed.
+    /// Starts a write that may fail.
     pub(crate) fn try_write(&self, id: u64, key: u64) -> Answer {
         let (Running { node, runtime }, answer) = (self.running(id), Answer::default());
         let kept = answer.clone();
@@ -61,7 +61,7 @@ impl World {
         answer
     }
 
-    /// Asks a node for a linearizable read that need not succeed.
+    /// Starts a linearizable read that may fail.
     pub(crate) fn try_read(&self, id: u64) -> Answer {
         let (Running { node, runtime }, answer) = (self.running(id), Answer::default());
         let kept = answer.clone();
@@ -72,12 +72,12 @@ impl World {
         answer
     }
 
-    /// Whether a node's state has that key.
+    /// Returns whether a node's state has the key.
     pub(crate) fn holds(&self, id: u64, key: u64) -> bool {
         self.running(id).read(|register| register.get(key)).is_some()
     }
 
-    /// A node hears nobody; what it says arrives.
+    /// Drops all packets to a node.
     pub(crate) fn deafen(&mut self, id: u64) {
         self.note(&format!("deafen {id}"));
         for other in (1..=self.size).filter(|other| *other != id) {
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    /// Nobody hears a node; what others say arrives.
+    /// Drops all packets from a node.
     pub(crate) fn mute(&mut self, id: u64) {
         self.note(&format!("mute {id}"));
         for other in (1..=self.size).filter(|other| *other != id) {
@@ -104,7 +104,7 @@ impl World {
         }
     }
 
-    /// Every link takes this long there and back.
+    /// Sets the round-trip time of every link.
     pub(crate) fn set_round_trip(&mut self, time: Duration) {
         for one in 1..=self.size {
             for other in one + 1..=self.size {
@@ -126,12 +126,12 @@ impl World {
         }
     }
 
-    /// One bit of one replica changes in memory.
+    /// Flips one bit in a replica's state.
     pub(crate) fn damage(&self, id: u64, key: u64) {
         self.nodes.lock()[&id].damage(|register| register.flip(key));
     }
 
-    /// Runs until everything is whole again, and everything acknowledged is everywhere.
+    /// Runs until the cluster has converged, then checks durability and consistency.
     pub(crate) fn settle_whole(&mut self) {
         self.settle();
         let nodes = self.nodes.lock();
@@ -139,18 +139,18 @@ impl World {
         checks::equal(&nodes).unwrap();
     }
 
-    /// The process dies, and its disk with it.
+    /// Kills the process and erases its disk.
     pub(crate) fn wipe(&mut self, id: u64) {
         self.kill(id);
         self.disks[&id].wipe();
     }
 
-    /// What ended a node, or kept it from starting.
+    /// Returns a node's fatal and startup errors.
     pub(crate) fn fatal(&self, id: u64) -> Vec<String> {
         self.fatal[&id].seen()
     }
 
-    /// Whether a node has voted or written anything.
+    /// Returns whether a node has stored a vote or an entry.
     pub(crate) fn has_promised(&self, id: u64) -> bool {
         self.nodes.lock().get(&id).is_some_and(|node| {
             let status = node.status();

@@ -1,4 +1,5 @@
-//! Simulated machines with their disks, and the weather.
+//! The simulated cluster: hosts, disks and random fault injection. `actions.rs` has the steps for
+//! scripted scenarios.
 
 mod actions;
 
@@ -24,9 +25,9 @@ use crate::support::Recorder;
 use crate::support::disk::SimDisk;
 use crate::support::faulty::{Faults, Faulty};
 
-/// Nodes of a world, unless a test asks for another number.
+/// Default number of nodes.
 pub(crate) const SIZE: u64 = 3;
-/// Simulated time in which everything must be quiet after the weather.
+/// Simulated time in which the cluster must converge after the faults end.
 const CALM: Duration = Duration::from_secs(30);
 
 pub(crate) struct World {
@@ -41,9 +42,9 @@ pub(crate) struct World {
     acknowledged: Arc<Mutex<Vec<Acknowledged>>>,
     watch: Watch,
     trace: Vec<String>,
-    /// Machines without power, and when it comes back.
+    /// Crashed hosts and the time at which each restarts.
     dark: BTreeMap<u64, Duration>,
-    /// Machines without network, and when it comes back.
+    /// Partitioned hosts and the time at which each reconnects.
     isolated: BTreeMap<u64, Duration>,
     _seeded: Seeded,
 }
@@ -107,8 +108,8 @@ impl World {
         }
     }
 
-    /// Lets the storm pass while a client writes; then everything must be whole again. Returns
-    /// the trace.
+    /// Injects faults while a client writes, then waits for convergence and checks the invariants.
+    /// Returns the trace.
     pub(crate) fn weather(mut self, storm: &Storm) -> Result<Vec<String>, Broken> {
         if storm.disks_lie {
             self.disks.values().for_each(SimDisk::lie);
@@ -152,7 +153,7 @@ impl World {
         let deadline = self.sim.elapsed() + CALM;
         while !self.is_quiet() {
             if self.sim.elapsed() > deadline {
-                return Err("the nodes do not agree again".to_owned());
+                return Err("the nodes did not converge".to_owned());
             }
             self.tick()?;
         }
@@ -162,12 +163,12 @@ impl World {
         drop(nodes);
         self.conclude();
         if self.acknowledged.lock().len() < 100 {
-            return Err("too little was acknowledged to prove anything".to_owned());
+            return Err("fewer than 100 writes were acknowledged".to_owned());
         }
         Ok(std::mem::take(&mut self.trace))
     }
 
-    /// One step of simulated time, and a look at the nodes.
+    /// Advances simulated time by one step and checks the terms and leaders.
     fn tick(&mut self) -> Result<(), Broken> {
         self.sim.step().map_err(|error| error.to_string())?;
         self.watch.look(&self.nodes.lock())
@@ -188,7 +189,7 @@ impl World {
         &self.faults[&id]
     }
 
-    /// What a node did about leaders.
+    /// Returns a node's failover counters.
     pub(crate) fn failover(&self, id: u64) -> FailoverCounts {
         self.nodes.lock()[&id].status().failover
     }
@@ -239,9 +240,8 @@ impl World {
         }
     }
 
-    /// Some nodes lose the connections that they accepted. Now and then the leader, whose lease
-    /// is good, cannot reach them again: if they believe the lies that they are told, it does not
-    /// hear of its successor.
+    /// Cuts the accepted connections of some nodes. Sometimes also partitions the leader while its
+    /// lease is valid, so that false probe results can elect a successor without its knowledge.
     fn cut(&mut self) {
         if self.isolated.is_empty()
             && self.random.random_bool(0.3)
@@ -259,7 +259,7 @@ impl World {
         }
     }
 
-    /// Something goes wrong, preferably with the leader.
+    /// Injects a crash, power failure or partition, preferably on the leader.
     fn strike(&mut self) {
         let leader = self.leader_without(None).map(|(id, _)| id);
         let victim = match leader {
@@ -272,7 +272,7 @@ impl World {
                 self.crash(victim);
                 self.dark.insert(victim, until);
             } else if !self.dark.contains_key(&victim) {
-                // In the middle of a commit, a dozen or so from now.
+                // Fail in the middle of one of the next dozen or so commits.
                 self.disks[&victim].trip_in(self.random.random_range(0..100));
             }
         } else if self.isolated.is_empty() {
@@ -281,7 +281,7 @@ impl World {
         }
     }
 
-    /// Machines whose power failed go down with all they had not synced.
+    /// Crashes the hosts whose power has failed, losing their unsynced writes.
     fn black_out(&mut self) {
         let off: Vec<u64> =
             self.disks.iter().filter(|(_, disk)| disk.is_off()).map(|(id, _)| *id).collect();
@@ -294,7 +294,7 @@ impl World {
 
     pub(crate) fn crash(&mut self, id: u64) {
         self.note(&format!("crash {id}"));
-        // The power goes first: a process that ends in good order would still write.
+        // Cut the power first, because dropping the process would still write.
         self.disks[&id].cut(self.random.random());
         if self.random.random_bool(0.7) {
             self.refusing.lock().insert(address(id));
@@ -307,7 +307,7 @@ impl World {
         self.nodes.lock().remove(&id);
     }
 
-    /// The process dies; its machine and its disk live.
+    /// Kills the process but keeps its host and disk.
     pub(crate) fn kill(&mut self, id: u64) {
         self.note(&format!("kill {id}"));
         self.refusing.lock().insert(address(id));
@@ -339,7 +339,7 @@ impl World {
         self.trace.push(format!("{:?} {event}, {acknowledged} writes", self.sim.elapsed()));
     }
 
-    /// The end of the trace: everything that two runs could differ in.
+    /// Appends to the trace all final state in which two runs could differ.
     fn conclude(&mut self) {
         let nodes = self.nodes.lock();
         for (id, node) in nodes.iter() {
