@@ -1,7 +1,6 @@
-//! Measures one agent as a whole: the real process, a master that only says what to do, real
-//! sockets and a real disk. Prints orders per second by the number of reservations held, the
-//! longest wait for a report, the time of a restart, memory at rest, and the time to find a new
-//! leader. No number fails it. The disk is that of `TMPDIR`.
+//! Benchmarks one real agent process against a mock master, with real sockets and the disk of
+//! `TMPDIR`. Prints orders per second by number of reservations, the longest wait for a report,
+//! restart time, idle memory and the time to find a new leader. There are no thresholds.
 //!
 //! `cargo bench -p holdfast-agent --bench agent [-- throughput|restart|failover …]`
 #![expect(clippy::unwrap_used, reason = "a measurement that cannot go on has failed")]
@@ -34,9 +33,9 @@ use resources::resource::{
 use resources::types::id::{AgentId, ClusterId, Incarnation, OperationId, Seq, Term};
 use resources::types::role::Role;
 
-/// Orders of one measurement.
+/// Orders per measurement.
 const ORDERS: u64 = 800;
-/// Orders of one message while the agent is filled.
+/// Orders per message while populating the agent.
 const FILL: usize = 1_024;
 const VOLUMES: u64 = 5_000;
 const RESOURCES: &str = "cpus:1000000;mem:1000000;disk:1000000;ports:[1-9]";
@@ -50,11 +49,11 @@ struct Cli {
 
 type Replies = mpsc::Sender<Result<MasterEnvelope, Status>>;
 
-/// A master that leads in one term, once it is elected, and passes on what it hears.
+/// A mock master that leads in one term once elected, and forwards the messages it receives.
 struct Master {
     term: u64,
     elected: watch::Receiver<bool>,
-    /// Agents that asked before that.
+    /// Signals each session attempt made before the election.
     asked: mpsc::UnboundedSender<()>,
     heard: mpsc::UnboundedSender<(AgentMessage, Replies)>,
 }
@@ -100,7 +99,7 @@ fn envelope_of(term: u64, message: &MasterMessage) -> MasterEnvelope {
     convert::master_to_wire(&fence, message)
 }
 
-/// A master's socket with what agents said on it.
+/// A listening mock master and the messages it has received.
 struct Running {
     address: SocketAddr,
     term: u64,
@@ -120,7 +119,7 @@ impl Running {
         master
     }
 
-    /// One that does not lead yet.
+    /// Starts a master that is not the leader yet.
     async fn follow(term: u64, address: SocketAddr) -> Self {
         let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -254,7 +253,7 @@ impl Bench {
         }
     }
 
-    /// Sends orders in messages of `size`, with at most `window` messages on their way.
+    /// Sends orders in messages of `size`, with at most `window` messages in flight.
     async fn measure(&mut self, name: &str, size: usize, window: usize) {
         let held = self.seq;
         let orders = self.orders(ORDERS, reserve);
@@ -332,7 +331,7 @@ async fn restart(folder: &Path) {
     println!("{:>8} KiB at rest with them", bench.agent.rss_kib());
 }
 
-/// Two masters take turns: one dies, the other is elected after the agent has asked it in vain.
+/// Repeatedly kills the leader and elects another master after that one has rejected the agent.
 async fn failover(folder: &Path) {
     let free = || async { TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap() };
     let addresses = [free().await, free().await, free().await];

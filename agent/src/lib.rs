@@ -1,11 +1,20 @@
-//! The agent: carries out the cluster's orders on one machine, checkpoints each before it is
-//! reported, owns the volume directories, and follows the leading master.
+//! The Holdfast agent. It executes the cluster's orders on one machine, checkpoints each order
+//! before reporting it, manages persistent volumes, runs tasks and follows the leading master.
 //!
-//! Reading order: [`config`] and `declared` (flags), `core` (the pure agent: events in, actions
-//! out), `volumes` (directories), `checkpoint` (durable rows), `detect`, `disks`,
-//! `reconfiguration`, `progress` and `recovery` (the start), `driver` (the loop), `runner`
-//! (executors, seen from the agent), `supervisor` (the process beside each executor), `session`
-//! and its `seeker` (the stream to the leader), `metrics` and `http` (what users see).
+//! All decisions are made by a pure state machine (`core`). One event loop (`driver`) feeds it
+//! events and executes its actions in order, so nothing is sent before it is durable.
+//!
+//! - [`config`]: command-line flags
+//! - `startup`: resource detection and recovery from the checkpoint
+//! - `core`: the state machine: events in, actions out
+//! - `driver`: the event loop, and an emulated agent for benchmarks and simulations
+//! - `session`: leader discovery and the gRPC stream to the leader
+//! - `storage`: the checkpoint and the volume directories
+//! - `exec`: the supervisor process of each executor, and the agent's side of it
+//! - `http`, `metrics`: the HTTP API and the metrics
+//!
+//! The agent runs on Linux only. Tasks are ordinary processes: there are no container images, and
+//! resource limits are not enforced.
 
 pub mod config;
 mod core;
@@ -52,57 +61,56 @@ use crate::startup::progress::Progress;
 pub use crate::startup::reconfiguration::Difference;
 pub use crate::storage::checkpoint::Storage;
 
-/// Name of the signal for the orderly end.
+/// The signal that requests a graceful shutdown.
 const SIGUSR1: &str = "SIGUSR1";
-/// Longest time of the orderly end, and of the end of an agent that was given up.
+/// Time limit for a graceful shutdown, and for killing the tasks of an agent that was marked gone.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(14);
-/// Longest time from the end of the last executor until nobody is waited for who has not
-/// acknowledged that.
+/// How long to wait for final status acknowledgements after the last executor has exited.
 const LAST_WORDS: Duration = Duration::from_secs(1);
-/// Kept of the whole for saying goodbye.
+/// The part of `RETIRE_TIMEOUT` that is reserved for unregistering.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// Why the agent ended. The process ends with status 1 and this line.
+/// A fatal error. The process prints it and exits with status 1.
 #[derive(Debug, Error)]
 pub enum RunError {
-    /// The port of the HTTP server is taken, or the address is not ours.
+    /// The HTTP port is in use, or the address is not local.
     #[error("cannot listen on {address}: {source}")]
     Listen {
         /// The address of `--listen`.
         address: String,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// A file or directory cannot be used.
     #[error("{path}: {source}")]
     Io {
-        /// Which.
+        /// The path of the file or directory.
         path: String,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// The checkpoint cannot be opened.
     #[error("{0}")]
     Checkpoint(String),
-    /// The checkpoint contradicts itself.
+    /// The checkpoint is inconsistent.
     #[error(
         "the checkpoint is corrupt: {0}; keep a copy of the work directory and restore it from a \
          backup; volumes are untouched"
     )]
     Corrupt(String),
-    /// A root of a MOUNT disk is no mount point.
+    /// The root of a MOUNT disk is not a mount point.
     #[error(
         "--resources: MOUNT disk {}: not a mount point, see /proc/self/mountinfo; mount it first",
         root.display()
     )]
     NotMounted {
-        /// The root.
+        /// The root of the disk.
         root: PathBuf,
     },
-    /// What the machine tells of itself makes no resource.
+    /// The detected amounts do not form valid resources.
     #[error("cannot detect the resources of this machine: {0}; name them with --resources")]
     Detection(String),
-    /// Disks lie in each other's way.
+    /// The roots of two disks overlap.
     #[error("--resources: {0}")]
     Disks(Conflict),
     /// The flags differ from those of the last start.
@@ -113,9 +121,9 @@ pub enum RunError {
          this one behind, unused"
     )]
     IncompatibleInfo {
-        /// The checkpoint, which holds what was expected.
+        /// The path of the checkpoint.
         path: String,
-        /// What was expected and found.
+        /// The flag with its previous and current value.
         difference: Difference,
     },
     /// The declared resources cannot hold what is reserved.
@@ -126,14 +134,14 @@ pub enum RunError {
          reservations and volumes of this one behind, unused"
     )]
     IncompatibleResources {
-        /// The checkpoint, which holds what was reserved.
+        /// The path of the checkpoint.
         path: String,
-        /// What does not fit.
+        /// The reservation or volume that does not fit.
         source: Incompatible,
         /// The resources of the last start.
         earlier: String,
     },
-    /// The disk failed at the start.
+    /// A storage operation failed during startup.
     #[error("{0}")]
     Storage(String),
     /// Another agent serves a copy of the work directory. Restarting does not help.
@@ -148,7 +156,7 @@ pub enum RunError {
         /// The file that keeps the agent from starting.
         marker: PathBuf,
     },
-    /// A master sent the agent away for good, or an order cannot be carried out.
+    /// A master rejected the agent permanently, or an order cannot be applied.
     #[error("{0}")]
     Ended(String),
 }
@@ -165,21 +173,22 @@ impl From<checkpoint::OpenError> for RunError {
     }
 }
 
-/// Runs the agent until a signal stops it, which is no error.
+/// Runs the agent until a signal stops it.
 ///
 /// # Errors
-/// When the agent cannot start or may not go on. A storage failure while it runs aborts the
+///
+/// Fails if the agent cannot start or must not continue. A storage failure at run time aborts the
 /// process instead.
 #[inline(never)]
 pub fn run(config: Config) -> BoxFuture<'static, Result<(), RunError>> {
-    // A future is compiled where it is polled, with all that it spawns. In a box it is compiled
-    // here, beside the code that it uses, of which the caller would get a second copy.
+    // A future is compiled in the crate that polls it, with everything it spawns. Boxing compiles
+    // it here and avoids a second copy of that code in the caller.
     Box::pin(live(config))
 }
 
 async fn live(config: Config) -> Result<(), RunError> {
     for flag in &config.not_in_force {
-        info!("--{flag} is not in force yet");
+        info!("--{flag} is accepted but ignored");
     }
     let listen = config.listen.to_string();
     let failed = |source| RunError::Listen { address: listen.clone(), source };
@@ -225,7 +234,7 @@ async fn live(config: Config) -> Result<(), RunError> {
     result
 }
 
-/// Port 0 means any free one, which is known only now.
+/// Replaces port 0 with the port that was actually bound.
 fn with_bound_port(mut config: Config, port: u16) -> Config {
     if config.advertise.port == 0 {
         config.advertise.port = port;
@@ -251,7 +260,8 @@ async fn serve_orders(
     if let Some(tokens) = &config.access.executor_tokens {
         let path = work_dir.join(runner::token::KEY_FILE);
         tokens.load_key(&path).map_err(|source| RunError::io(&path, source))?;
-        // Before any call is served: an executor may be back before it has been looked for.
+        // Admit tokens before serving any call: an executor may reconnect before recovery has
+        // reached it.
         recovered.core.executors().for_each(|(name, row)| tokens.admit(name, &row.container));
     }
     let driver = Driver::start(recovered, Program::own())
@@ -278,7 +288,7 @@ async fn serve_orders(
             Ok(())
         }
         () = retired(&mut over) => {
-            info!("the executors of earlier runs have ended");
+            info!("cleanup finished: the executors of earlier runs have exited");
             Ok(())
         }
         reason = exit_reason(&mut state) => Err(RunError::Ended(reason)),
@@ -298,7 +308,7 @@ async fn serve_orders(
     result
 }
 
-/// Sessions begin when everything of an earlier run is finished.
+/// Waits for recovery to finish, then runs the session loop.
 async fn sessions(
     config: &Config,
     lines: &Lines,
@@ -326,24 +336,24 @@ async fn exit_reason(state: &mut watch::Receiver<State>) -> String {
         Ok(State::Doomed(reason)) => {
             let is_over = |state: &State| matches!(state, State::Exit(_));
             if timeout(RETIRE_TIMEOUT, state.wait_for(is_over)).await.is_err() {
-                warn!("executors are still there");
+                warn!("timed out waiting for executors to exit");
             }
             reason
         }
         Ok(State::Recovering | State::Ready | State::Retired | State::Left) | Err(_) => {
-            "the agent's core has ended".to_owned()
+            "the agent's event loop has stopped".to_owned()
         }
     }
 }
 
-/// The orderly end: every task is killed, and the cluster hears that the agent goes. Nobody is
-/// waited for beyond the time: what was not said is said at the next start.
+/// Shuts down gracefully: kills all tasks and unregisters. Gives up after `RETIRE_TIMEOUT`; unsent
+/// statuses are sent after the next start.
 async fn retire(handle: &Handle) {
     let deadline = Instant::now() + RETIRE_TIMEOUT;
     let mut state = handle.state();
     handle.retire().await;
     if timeout_at(deadline - FAREWELL, retired(&mut state)).await.is_err() {
-        warn!("executors are still there");
+        warn!("timed out waiting for executors to exit");
         return;
     }
     let mut left = handle.state();
@@ -353,20 +363,20 @@ async fn retire(handle: &Handle) {
     }
     handle.part().await;
     if timeout_at(deadline, &mut left).await.is_err() {
-        warn!("no master has heard that this agent leaves: it counts as lost until it is back");
+        warn!("timed out unregistering; the masters treat this agent as lost until it returns");
     }
 }
 
-/// Returns when no executor is left, as was asked.
+/// Waits until all executors have exited after a shutdown or cleanup request.
 async fn retired(state: &mut watch::Receiver<State>) {
     let is_retired = |state: &State| matches!(state, State::Retired | State::Left);
     if state.wait_for(is_retired).await.is_err() {
-        // The driver's own end is told elsewhere.
+        // `exit_reason` reports that the driver has stopped.
         std::future::pending::<()>().await;
     }
 }
 
-/// SIGUSR1 is the orderly end; the others leave tasks running.
+/// Installs the signal handlers. SIGUSR1 shuts down gracefully; the others leave tasks running.
 fn wait_for_signal() -> Result<impl Future<Output = &'static str>, RunError> {
     let listen = |kind| signal(kind).map_err(|source| RunError::io(Path::new("signals"), source));
     let mut terminate = listen(SignalKind::terminate())?;

@@ -1,6 +1,4 @@
-//! Every metric of an agent: its name for Mesos' dashboards, its name for Prometheus, its help
-//! text, and how it is read off the facts. Names stand nowhere else. Must not know HTTP.
-//! Next: `http.rs`.
+//! Defines all agent metrics with their Mesos and Prometheus names, and renders both formats.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -22,13 +20,13 @@ const TOTALS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 /// Counts since the start of the process.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counters {
-    /// Orders carried out.
+    /// Orders that succeeded.
     pub(crate) orders_finished: u64,
     /// Orders that failed.
     pub(crate) orders_failed: u64,
-    /// Transactions of the checkpoint.
+    /// Checkpoint transactions.
     pub(crate) checkpoints: u64,
-    /// Time spent in them.
+    /// Total time spent in checkpoint transactions.
     pub(crate) checkpoint_time: Duration,
     /// Registrations that a master answered.
     pub(crate) registrations: u64,
@@ -39,7 +37,7 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// One more task ended so.
+    /// Counts a task that ended in `state`.
     pub(crate) fn ended(&mut self, state: TaskState) {
         let position = TaskState::ALL.iter().position(|known| *known == state);
         if let Some(count) = position.and_then(|position| self.tasks_ended.get_mut(position)) {
@@ -48,10 +46,10 @@ impl Counters {
     }
 }
 
-/// One value with its names.
+/// One metric value with its Prometheus and Mesos names.
 #[derive(Debug, Clone, PartialEq)]
 struct Sample {
-    /// Its name in `/metrics/snapshot`, where Mesos has such a metric.
+    /// The name in `/metrics/snapshot`, if Mesos has this metric.
     mesos: Option<String>,
     family: &'static str,
     help: &'static str,
@@ -77,27 +75,23 @@ impl Sample {
     }
 }
 
-/// The values of this moment; `view` is none until the agent has read its checkpoint.
+/// Collects the current values. `view` is `None` until recovery has finished.
 fn samples(uptime: Duration, progress: &Progress, view: Option<&View>) -> Vec<Sample> {
     let is_registered = view.is_some_and(|view| view.is_registered);
     let unavailable = view.map_or(0, |view| view.unavailable.len());
     let mut samples = vec![
-        gauge("agent_uptime_seconds", "Time since the start.", uptime.as_secs_f64())
+        gauge("agent_uptime_seconds", "Time since the process started.", uptime.as_secs_f64())
             .mesos("slave/uptime_secs"),
         gauge(
             "agent_registered",
-            "Whether a leading master knows this agent.",
+            "Whether the agent is registered with the leader.",
             flag(is_registered),
         )
         .mesos("slave/registered"),
-        gauge("agent_recovering", "Whether the start is not finished.", flag(view.is_none())),
-        gauge(
-            "agent_recovery_steps",
-            "Steps of the start that are known of.",
-            number(progress.known()),
-        ),
-        gauge("agent_recovery_steps_done", "Steps of the start that are done.", {
-            // The last one is the executors.
+        gauge("agent_recovering", "Whether recovery is in progress.", flag(view.is_none())),
+        gauge("agent_recovery_steps", "Recovery steps known so far.", number(progress.known())),
+        gauge("agent_recovery_steps_done", "Recovery steps completed.", {
+            // The last step is executor recovery, which is done once there is a view.
             number(if view.is_some() { progress.known() } else { progress.done() })
         }),
         gauge("agent_volumes_unavailable", "Volumes whose directory cannot be used.", {
@@ -144,21 +138,25 @@ fn totals(total: &Resources, used: &Resources) -> impl Iterator<Item = Sample> {
 
 fn orders(view: &View) -> Vec<Sample> {
     let Counters { orders_finished, orders_failed, checkpoints, .. } = view.counters;
-    let ended = "Orders that are carried out or failed, by their end.";
+    let ended = "Completed orders by outcome.";
     vec![
         counter("agent_orders_total", ended, orders_finished).label("outcome", "finished"),
         counter("agent_orders_total", ended, orders_failed).label("outcome", "failed"),
-        gauge("agent_orders_pending", "Orders not carried out yet.", {
+        gauge("agent_orders_pending", "Orders not executed yet.", {
             number(view.pending.len() as u64)
         }),
         gauge("agent_orders_unacknowledged", "Orders whose outcome is not acknowledged.", {
             number(view.ended.len() as u64)
         }),
-        gauge("agent_applied_seq", "Last order carried out.", number(view.applied_seq.0)),
-        counter("agent_checkpoints_total", "Transactions of the checkpoint.", checkpoints),
+        gauge(
+            "agent_applied_seq",
+            "Sequence number of the last executed order.",
+            number(view.applied_seq.0),
+        ),
+        counter("agent_checkpoints_total", "Checkpoint transactions.", checkpoints),
         Sample {
             kind: "counter",
-            ..gauge("agent_checkpoint_seconds_total", "Time in them.", {
+            ..gauge("agent_checkpoint_seconds_total", "Time spent in checkpoint transactions.", {
                 view.counters.checkpoint_time.as_secs_f64()
             })
         },
@@ -171,7 +169,7 @@ fn orders(view: &View) -> Vec<Sample> {
     ]
 }
 
-/// Tasks and executors: those that are there by state, those that are over by their end.
+/// Returns the task and executor metrics: live ones by state, ended ones by terminal state.
 fn tasks(view: &View) -> Vec<Sample> {
     let mut samples = vec![
         counter("agent_tasks_launched_total", "Tasks that were launched.", {
@@ -185,7 +183,7 @@ fn tasks(view: &View) -> Vec<Sample> {
             number(view.frameworks.len() as u64)
         })
         .mesos("slave/frameworks_active"),
-        gauge("agent_statuses_unacknowledged", "Statuses that wait for their frameworks.", {
+        gauge("agent_statuses_unacknowledged", "Status updates awaiting acknowledgement.", {
             number(view.tasks.iter().map(|task| task.status.queue.len() as u64).sum())
         }),
     ];
@@ -205,13 +203,13 @@ fn tasks(view: &View) -> Vec<Sample> {
     samples
 }
 
-/// What volumes hold, as far as it was measured.
+/// Returns the volume usage metrics from the latest measurement.
 fn volumes(view: &View) -> Vec<Sample> {
     let sum = |of: fn(&Used) -> u64| number(view.disk.values().map(of).sum());
     vec![
         gauge(
             "agent_volumes_used_bytes",
-            "What all measured volumes hold.",
+            "Disk space used by all measured volumes.",
             sum(|used| used.bytes),
         ),
         gauge("agent_volumes_size_bytes", "The sizes of all measured volumes.", {
@@ -229,7 +227,7 @@ fn volumes(view: &View) -> Vec<Sample> {
     ]
 }
 
-/// Mesos' form: one object of names and numbers.
+/// Renders the Mesos format: one JSON object of names and numbers.
 pub(crate) fn snapshot(
     uptime: Duration,
     progress: &Progress,
@@ -241,7 +239,7 @@ pub(crate) fn snapshot(
     samples(uptime, progress, view).into_iter().filter_map(named).chain(system).collect()
 }
 
-/// The text form of Prometheus (exposition format 0.0.4).
+/// Renders the Prometheus text exposition format 0.0.4.
 pub(crate) fn prometheus(uptime: Duration, progress: &Progress, view: Option<&View>) -> String {
     let samples = samples(uptime, progress, view);
     let mut families: BTreeMap<&str, Vec<&Sample>> = BTreeMap::new();
@@ -261,7 +259,7 @@ pub(crate) fn prometheus(uptime: Duration, progress: &Progress, view: Option<&Vi
     text
 }
 
-/// A count as a double, which is what every reader of these takes.
+/// Converts a count to the `f64` that both formats use.
 #[expect(clippy::cast_precision_loss, reason = "no count comes near 2^53")]
 const fn number(count: u64) -> f64 {
     count as f64

@@ -1,4 +1,4 @@
-//! Who may ask this agent for what, by flag. Must not know what there is to ask for.
+//! Flags for authentication and authorization on the agent's HTTP server.
 
 use std::sync::Arc;
 
@@ -9,44 +9,44 @@ use edge::flag_value;
 use super::{ConfigError, read_file, wrong};
 use crate::exec::runner::token::Tokens;
 
-/// Flags about those who ask over HTTP.
+/// Flags for HTTP authentication and authorization.
 #[derive(Debug, Clone, Default, Args)]
 pub struct AccessFlags {
-    /// Credentials of those who ask this agent, in Mesos' JSON form, as `path` or `file://path`
+    /// Credentials of HTTP clients in Mesos' JSON format, as `path` or `file://path`
     #[arg(long, value_name = "FILE")]
     pub http_credentials: Option<String>,
-    /// Ask for credentials on read-only HTTP endpoints but /health and /version
+    /// Require credentials on read-only HTTP endpoints, except /health and /version
     #[arg(long, num_args = 0..=1, require_equals = true, action = ArgAction::Set)]
     #[arg(value_name = "BOOL", default_value = "false", default_missing_value = "true")]
     pub authenticate_http_readonly: bool,
-    /// Ask for credentials on /api/v1 and /logging/toggle
+    /// Require credentials on /api/v1 and /logging/toggle
     #[arg(long, num_args = 0..=1, require_equals = true, action = ArgAction::Set)]
     #[arg(value_name = "BOOL", default_value = "false", default_missing_value = "true")]
     pub authenticate_http_readwrite: bool,
-    /// Ask custom executors for the bearer token in their MESOS_EXECUTOR_AUTHENTICATION_TOKEN
+    /// Require custom executors to send MESOS_EXECUTOR_AUTHENTICATION_TOKEN as a bearer token
     #[arg(long, num_args = 0..=1, require_equals = true, action = ArgAction::Set)]
     #[arg(value_name = "BOOL", default_value = "false", default_missing_value = "true")]
     pub authenticate_http_executors: bool,
-    /// Access control lists as in Mesos: JSON, or a file of it as `path` or `file://path`
+    /// Mesos access control lists, as inline JSON, `path` or `file://path`
     #[arg(long, value_name = "JSON|FILE")]
     pub acls: Option<String>,
 }
 
-/// Who may do what here.
+/// The authentication and authorization settings of the HTTP server.
 #[derive(Debug, Clone, Default)]
 pub struct Access {
-    /// Tells who asks.
+    /// Authenticates HTTP clients.
     pub authenticator: Authenticator,
-    /// Tells what they may do.
+    /// Evaluates the ACLs.
     pub authorizer: Authorizer,
-    /// Where credentials are required.
+    /// The realms that require credentials.
     pub(crate) required: Required,
     /// Set when custom executors have to authenticate.
     pub(crate) executor_tokens: Option<Arc<Tokens>>,
 }
 
 impl AccessFlags {
-    /// Reads the files.
+    /// Reads and validates the credential and ACL files.
     pub(super) fn access(&self) -> Result<Access, ConfigError> {
         let required = Required {
             readonly: self.authenticate_http_readonly,
@@ -59,7 +59,7 @@ impl AccessFlags {
         if credentials.is_none()
             && let Some(flag) = required.first_flag(false)
         {
-            return Err(wrong(flag, "alone", "--http-credentials beside it"));
+            return Err(wrong(flag, "set without credentials", "--http-credentials as well"));
         }
         let acls = self.acls.as_deref().filter(is_given).map(acls_of).transpose()?;
         let authorizer = acls.map(Authorizer::new).unwrap_or_default();
@@ -68,7 +68,7 @@ impl AccessFlags {
         Ok(Access { authenticator, authorizer, required, executor_tokens })
     }
 
-    /// These flags in Mesos' spelling.
+    /// Returns the flag values under their Mesos names.
     pub(super) fn values(&self) -> impl Iterator<Item = (String, String)> {
         let switches = [
             ("authenticate_http_readonly", self.authenticate_http_readonly),

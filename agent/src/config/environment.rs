@@ -1,4 +1,4 @@
-//! The environment that every task starts with: a few variables of the agent's own, and those of
+//! Builds the base environment of tasks from a few inherited variables and
 //! `--executor-environment-variables`.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use super::{ConfigError, wrong};
 
 const FLAG: &str = "executor-environment-variables";
-/// Mesos' search path, for an agent that has none.
+/// Mesos' default `PATH`, used if the agent has none.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Combines the flag with the search path, locale and time zone among the agent's variables.
@@ -26,12 +26,12 @@ pub(super) fn of_tasks(
     Ok(all)
 }
 
-/// The flag as `/flags` shows it: inline values may be secrets.
+/// Returns the value for `/flags`. Inline JSON is hidden because it may contain secrets.
 pub(super) fn shown(flag: &str) -> String {
     if flag.trim_start().starts_with('{') { "(inline JSON)".to_owned() } else { flag.to_owned() }
 }
 
-/// Errors never quote a value.
+/// Parses the flag. Errors never quote a value.
 fn parse(flag: &str) -> Result<BTreeMap<String, String>, ConfigError> {
     let fail = |why: String| {
         let expected = r#"a JSON object of strings such as {"NAME":"value"}, or a file of it"#;

@@ -1,6 +1,12 @@
-//! Flags of `holdfast agent` and what they mean once read. The only place where the agent's
-//! flags are parsed; must not look at the machine (that is `detect.rs`). Next: `config/tls.rs`,
-//! `config/access.rs`, `config/environment.rs`.
+//! Defines the flags of `holdfast agent` and validates them into a [`Config`].
+//!
+//! - `access.rs`: HTTP authentication and ACLs
+//! - `tls.rs`: certificates
+//! - `environment.rs`: the environment of tasks and executors
+//! - `resource_flag.rs`: `--resources`
+//!
+//! This module reads the files that flags name but does not inspect the machine;
+//! `startup/detect.rs` does. See `docs/configuration.md`.
 
 mod access;
 mod environment;
@@ -30,13 +36,13 @@ use resources::types::role::Role;
 pub use self::access::{Access, AccessFlags};
 pub use self::tls::{Identity, TlsFlags};
 
-/// Longest time that executors may take to come back (spec §12).
+/// Upper limit of `--executor-reregistration-timeout`, as in Mesos.
 const REREGISTRATION_TIMEOUT_MAX: Duration = Duration::from_secs(15);
 
-/// Flags of the agent, as written. [`Flags::into_config`] gives them their meaning.
+/// The agent's unparsed flags. [`Flags::into_config`] validates them.
 #[derive(Debug, Clone, Args)]
 pub struct Flags {
-    /// Public addresses of the masters, any order: H:P1,H:P2,H:P3
+    /// Public addresses of the masters, in any order: H:P1,H:P2,H:P3
     #[arg(long, value_name = "H:P,…")]
     pub master: Option<String>,
     /// Move this work directory to the cluster with this id, keeping reservations and volumes
@@ -45,85 +51,85 @@ pub struct Flags {
     /// Address of the agent's HTTP server
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5051")]
     pub listen: String,
-    /// Address given to clients and masters; default: --listen
+    /// Address advertised to clients and masters; default: --listen
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// Checkpoint, volumes and sandboxes
+    /// Directory for the checkpoint, volumes and sandboxes
     #[arg(long, value_name = "DIR")]
     pub work_dir: Option<String>,
-    /// Resources as text, JSON, or file:///path; what is not named is detected
+    /// Resources as text, JSON or file:///path; omitted cpus, mem, disk and ports are detected
     #[arg(long, value_name = "TEXT|JSON|file:///PATH")]
     pub resources: Option<String>,
-    /// Attributes for placement, `name:value;…`
+    /// Attributes for placement constraints, as `name:value;…`
     #[arg(long, value_name = "TEXT")]
     pub attributes: Option<String>,
     /// Name shown to users and frameworks; default: host of --listen
     #[arg(long, value_name = "NAME")]
     pub hostname: Option<String>,
-    /// Role of resources that name none
+    /// Role for resources that do not specify one
     #[arg(long, value_name = "ROLE", default_value = "*")]
     pub default_role: String,
-    /// JSON file with `principal` and `secret`
+    /// JSON file with the `principal` and `secret` for authenticating to the masters
     #[arg(long, value_name = "FILE")]
     pub credential: Option<String>,
-    /// Certificates
+    /// TLS flags
     #[command(flatten)]
     pub tls: TlsFlags,
-    /// Who may ask for what
+    /// Authentication and authorization flags
     #[command(flatten)]
     pub access: AccessFlags,
-    /// File that somebody else writes this program's log into; shown as /slave/log
+    /// File to which this process's log is redirected; served as /slave/log
     #[arg(long, value_name = "FILE")]
     pub external_log_file: Option<String>,
-    /// What may change at a restart: equal (nothing) or additive (more of everything)
+    /// Changes allowed at a restart: equal (none) or additive (more resources or attributes)
     #[arg(long, value_name = "equal|additive", default_value = "equal")]
     pub reconfiguration_policy: String,
-    /// Boot of the host; default: the kernel's
+    /// Boot id of the host, used to detect reboots; default: the kernel's
     #[arg(long, value_name = "ID")]
     pub boot_id: Option<String>,
     /// Age at which finished sandboxes are removed
     #[arg(long, value_name = "DURATION", default_value = "1weeks")]
     pub gc_delay: String,
-    /// Time for an executor to register
+    /// Time allowed for a new executor to register
     #[arg(long, value_name = "DURATION", default_value = "1mins")]
     pub executor_registration_timeout: String,
-    /// Time for an executor to come back after a restart of the agent
+    /// Time allowed for an executor to reregister after an agent restart; at most 15secs
     #[arg(long, value_name = "DURATION", default_value = "2secs")]
     pub executor_reregistration_timeout: String,
-    /// Time between asking an executor to end and killing it
+    /// Time between asking an executor to shut down and killing it
     #[arg(long, value_name = "DURATION", default_value = "5secs")]
     pub executor_shutdown_grace_period: String,
-    /// Variables for every task and executor: a JSON object, or a file of it. Of the agent's own
-    /// they inherit only PATH, the locale and TZ
+    /// Environment for all tasks and executors, as a JSON object or a file containing one. Only
+    /// PATH, the locale and TZ are inherited from the agent
     #[arg(long, value_name = "JSON|FILE")]
     pub executor_environment_variables: Option<String>,
-    /// What happens to old executors at a start: reconnect or cleanup
+    /// Whether to reconnect to the executors of the previous run, or kill them and exit
     #[arg(long, value_name = "reconnect|cleanup", default_value = "reconnect")]
     pub recover: String,
-    /// Accepted for Mesos' sake; a damaged checkpoint always ends the agent
+    /// Accepted for Mesos compatibility and ignored; a corrupt checkpoint is always fatal
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
           default_value = "true", default_missing_value = "true")]
     pub strict: String,
 }
 
-/// A flag, an environment value or a file named by a flag is wrong. The process ends with 2.
+/// An invalid flag, environment value or file named by a flag. The process exits with status 2.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("--{flag}: {found}: expected {expected}")]
 pub struct ConfigError {
     /// The flag without its dashes.
     pub flag: &'static str,
-    /// What was found.
+    /// The value that was found.
     pub found: String,
-    /// What would be right.
+    /// A description of the valid values.
     pub expected: String,
 }
 
-/// A network address as written: the host may be a name.
+/// An unresolved `host:port` address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
-    /// Name or number, without brackets.
+    /// A host name or IP address, without brackets.
     pub host: String,
-    /// Port.
+    /// The TCP port.
     pub port: u16,
 }
 
@@ -150,30 +156,30 @@ impl fmt::Display for Address {
     }
 }
 
-/// What may change at a restart (spec §7.5).
+/// The configuration changes allowed at a restart. See `docs/reference/agents.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReconfigurationPolicy {
-    /// Nothing.
+    /// No change is allowed.
     Equal,
     /// Resources and attributes may grow.
     Additive,
 }
 
-/// Who an agent or an operator is, and the secret that it shows to masters.
+/// The credential with which an agent or operator authenticates to the masters.
 #[derive(Clone, Deserialize)]
 pub struct Credential {
-    /// The name.
+    /// The principal's name.
     pub principal: String,
-    /// Its secret.
+    /// The principal's secret.
     pub secret: String,
 }
 
 impl Credential {
-    /// Reads one from the file that `--credential` names.
+    /// Reads the file given by `--credential`.
     ///
     /// # Errors
     ///
-    /// When the file cannot be read or is no credential; the secret is not told.
+    /// Fails if the file is unreadable or invalid. The error never contains the secret.
     pub fn read(path: &str) -> Result<Self, ConfigError> {
         const FORM: &str = "JSON with a non-empty 'principal' and a 'secret'";
         let path = path.strip_prefix("file://").unwrap_or(path);
@@ -187,7 +193,7 @@ impl Credential {
         Ok(credential)
     }
 
-    /// The value of an `authorization` header.
+    /// Returns the value for an `authorization` header.
     #[must_use]
     pub fn header(&self) -> String {
         let text = format!("{}:{}", self.principal, self.secret);
@@ -205,62 +211,62 @@ impl fmt::Debug for Credential {
 /// The agent's settings.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The masters.
+    /// The addresses from `--master`.
     pub masters: Vec<Address>,
-    /// The cluster that the work directory is to belong to, whichever it belonged to before.
+    /// The cluster to move the work directory to, regardless of its current cluster.
     pub join_cluster: Option<ClusterId>,
-    /// Where the HTTP server listens.
+    /// The listen address of the HTTP server.
     pub listen: Address,
-    /// Where others reach it.
+    /// The address advertised to clients and masters.
     pub advertise: Address,
     /// The work directory.
     pub work_dir: PathBuf,
-    /// Resources of the flag; those of absent names are detected.
+    /// The resources from `--resources`. Omitted ones are detected at startup.
     pub resources: Resources,
-    /// Names that the flag spoke of, also with an amount of zero.
+    /// All resource names in `--resources`, including those with an amount of zero.
     pub resource_names: BTreeSet<String>,
     /// Role of detected resources.
     pub default_role: Role,
-    /// Attributes.
+    /// The attributes for placement constraints.
     pub attributes: Vec<Attribute>,
     /// Name shown to users.
     pub hostname: String,
-    /// Certificates, where TLS is on.
+    /// The certificates, if TLS is enabled.
     pub identity: Option<Identity>,
-    /// Shown to masters, if any.
+    /// The credential sent to the masters, if any.
     pub credential: Option<Credential>,
-    /// Who may do what here.
+    /// HTTP authentication and authorization.
     pub access: Access,
-    /// What may change at a restart.
+    /// The configuration changes allowed at a restart.
     pub reconfiguration_policy: ReconfigurationPolicy,
-    /// Boot of the host, when a test plays a reboot.
+    /// Overrides the kernel's boot id, so that tests can simulate a reboot.
     pub boot_id: Option<String>,
-    /// How long executors may take, and what becomes of old ones.
+    /// Executor timeouts and recovery mode.
     pub executors: Executors,
     /// Variables that every task and executor starts with.
     pub executor_environment: BTreeMap<String, String>,
     /// Every flag with its value, for `/state`.
     pub flags: BTreeMap<String, String>,
-    /// Flags that were given but change nothing yet.
+    /// Flags that were given but are ignored.
     pub not_in_force: Vec<&'static str>,
-    /// Where this program's log is to be read.
+    /// The log file served as `/slave/log`.
     pub log_file: Option<PathBuf>,
-    /// How much is logged.
+    /// The log level, adjustable at run time.
     pub verbosity: Verbosity,
 }
 
-/// Settings about executors.
+/// Executor timeouts and recovery mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Executors {
     /// Age at which finished sandboxes are removed.
     pub gc_delay: Duration,
     /// Time for an executor to register.
     pub registration_timeout: Duration,
-    /// Time for an executor to come back after a restart of the agent.
+    /// Time for an executor to reregister after an agent restart.
     pub reregistration_timeout: Duration,
-    /// Time between asking an executor to end and killing it.
+    /// Time between asking an executor to shut down and killing it.
     pub shutdown_grace: Duration,
-    /// Whether executors of earlier runs are ended, and the agent with them.
+    /// Whether to kill the executors of earlier runs and then exit.
     pub is_cleanup: bool,
 }
 
@@ -291,10 +297,11 @@ impl Config {
 }
 
 impl Flags {
-    /// Parses the values, and reads the files that they name.
+    /// Parses the values and reads the files that they name.
     ///
     /// # Errors
-    /// Names the flag, what was found and what was expected.
+    ///
+    /// The error names the flag, the value found and the value expected.
     pub fn into_config(self) -> Result<Config, ConfigError> {
         let flags = self.texts();
         let not_in_force = self.not_in_force();

@@ -1,5 +1,5 @@
-//! Reads `--resources`: text, JSON, or a file with either (spec §1.8), and which names it spoke
-//! of. Arithmetic and grammar are in `resources`; looking at disks is in `detect.rs`.
+//! Parses `--resources` from text, JSON or a file. The grammar is in the `resources` crate; see
+//! `docs/reference/resources.md`.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::config::{ConfigError, read_file, wrong};
 const FLAG: &str = "resources";
 const FORM: &str = "'name:value;name(role):value', a JSON array of resources, or file:///path";
 
-/// The resources of the flag and every name in it, also those with an amount of zero.
+/// Returns the resources and all names in the flag, including those with an amount of zero.
 pub(crate) fn parse(
     text: &str,
     default_role: &Role,
@@ -51,7 +51,7 @@ fn from_json(
     Ok((resources, names))
 }
 
-/// The part of each item before its value and its role.
+/// Returns the resource name of each `name(role):value` item.
 fn names_in_text(text: &str) -> BTreeSet<String> {
     let items = text.split(';').filter_map(|item| item.split(['(', ':']).next());
     items.map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect()

@@ -1,4 +1,4 @@
-//! Good and bad values of the flags.
+//! Tests flag parsing with valid and invalid values.
 
 use clap::Parser;
 

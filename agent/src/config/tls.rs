@@ -1,4 +1,4 @@
-//! The agent's certificates by flag. Must not know whom it speaks to.
+//! Flags for the agent's TLS certificates.
 
 use std::path::PathBuf;
 
@@ -7,31 +7,31 @@ use tls::{Clients, Files, Part, Tls};
 
 use super::ConfigError;
 
-/// Flags about certificates. Files are PEM, and are read again when they change.
+/// TLS flags. The files are PEM and are reloaded when they change.
 #[derive(Debug, Clone, Default, Args)]
 pub struct TlsFlags {
-    /// Certificate of this agent: its HTTP server speaks TLS, and masters are shown it
+    /// Certificate of this agent; enables HTTPS and is presented to the masters
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<String>,
-    /// Key of that certificate
+    /// Private key for --tls-cert
     #[arg(long, value_name = "FILE")]
     pub tls_key: Option<String>,
-    /// Authority of the masters' certificates: the agent speaks TLS to them
+    /// Certificate authority for verifying the masters; enables TLS to them
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<String>,
 }
 
-/// What proves who the agent is, and whom it trusts.
+/// The agent's certificate and trusted certificate authority.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// Towards the masters, and towards clients where it has a certificate.
+    /// Used for connections to the masters, and for HTTPS if there is a certificate.
     pub tls: Tls,
-    /// Whether it has a certificate to serve with.
+    /// Whether there is a certificate for serving HTTPS.
     pub serves: bool,
 }
 
 impl TlsFlags {
-    /// Reads the files; none without any.
+    /// Loads the files. Returns `None` if no TLS flag is set.
     pub(super) fn identity(&self) -> Result<Option<Identity>, ConfigError> {
         let [cert, key, ca] = [&self.tls_cert, &self.tls_key, &self.tls_ca].map(|given| {
             let given = given.as_deref().filter(|path| !path.is_empty())?;

@@ -1,4 +1,4 @@
-//! Messages to the master in one line: their types belong to another crate. Next: `carry.rs`.
+//! Renders messages to the master on one line, for logs and golden scripts.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use resources::task::{StatusUpdate, TaskReport};
 
 use super::event::{list, settled};
 
-/// `Display` of a message to the master: its type belongs to another crate.
+/// A `Display` wrapper for `AgentMessage`, which is defined in another crate.
 pub(crate) struct Shown<'a>(pub(crate) &'a AgentMessage);
 
 impl fmt::Display for Shown<'_> {

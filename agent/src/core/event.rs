@@ -1,6 +1,5 @@
-//! What goes into and comes out of the agent's core: events report what happened, actions tell
-//! the shell what to do, in this order. Must not know how any of it is done. Each has a
-//! one-line `Display`, which logs and golden scripts share. Next: `carry.rs`.
+//! The events that the core consumes and the actions that it returns. Logs and golden scripts share
+//! their one-line `Display`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,32 +18,32 @@ use resources::resource::Resource;
 use resources::types::id::{AgentId, OperationId, Seq, VolumeId};
 use resources::types::role::Role;
 
-/// Something that happened to the agent.
+/// An input to the core.
 #[derive(Debug, Clone)]
 pub(crate) enum Event {
-    /// The checkpoint is read: finish what it says was begun.
+    /// The checkpoint is loaded; unfinished orders must be replayed.
     Started,
     /// A stream to a master is open.
     Opened,
-    /// A message came in on the open stream.
+    /// A message arrived on the open stream.
     Received(Fence, MasterMessage),
     /// The stream ended.
     Closed,
-    /// The directories of a CREATE were made, one marker a volume, or none of them was.
+    /// The result of a CREATE: one marker per volume, or an error if no directory was created.
     VolumesMade(Seq, Result<Vec<Marker>, String>),
-    /// The directories of a DESTROY are durably out of the way.
+    /// The directories of a DESTROY are durably moved or emptied.
     VolumesRemoved(Seq),
-    /// What there is of volumes by now.
+    /// The result of a periodic volume check.
     Looked(Vec<Look>),
-    /// Whether the work directory's disk is full from now on.
+    /// The work directory's disk became full, or has space again.
     DiskFull(bool),
-    /// The agent leaves: it waits no longer for acknowledgements of what its tasks came to.
+    /// Unregister now, without waiting for status acknowledgements.
     Leave,
-    /// What happened to executors and tasks, in this order.
+    /// Executor and task events, in order.
     Tasks(Vec<TaskEvent>),
 }
 
-/// Something the shell has to do. The actions of one step are done in their order.
+/// A side effect for the driver. The actions of one step must be executed in order.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Action {
     /// Make all of these durable in one transaction before the next action.
@@ -53,55 +52,56 @@ pub(crate) enum Action {
     Volumes(VolumeStep),
     /// Send on the open stream.
     Send(AgentMessage),
-    /// Everything begun before the start is finished: sessions may be opened.
+    /// Recovery is complete; sessions may be opened.
     Recovered,
-    /// The master knows this agent.
+    /// The master accepted the registration.
     Registered {
-        /// Its id.
+        /// The agent id.
         agent_id: AgentId,
-        /// How often pings come.
+        /// The interval between the master's pings.
         ping_interval: Duration,
-        /// How many of them may be missing.
+        /// The number of pings that may be missed.
         pings_missed_max: u32,
     },
-    /// These are the masters that the cluster last listed.
+    /// The latest list of masters from the cluster.
     Masters(Vec<String>),
-    /// Give the stream up and look for a master that fits.
+    /// Close the stream and search for the leader again.
     Close {
-        /// For the log.
+        /// The reason, for the log.
         reason: String,
-        /// How soon.
+        /// The delay before reconnecting.
         pause: Pause,
     },
-    /// Remove what orders up to this one put into the trash, in the background.
+    /// Delete the trash of all orders up to this one, in the background.
     EmptyTrash(Seq),
-    /// An operator must look: the cluster and this agent remember one number differently.
+    /// The master and the agent have different operations under one sequence number. An operator
+    /// must investigate.
     Discrepancy {
-        /// The number.
+        /// The sequence number.
         seq: Seq,
-        /// What this agent carried out under it.
+        /// The operation that the agent executed.
         here: OperationId,
-        /// What the master says it is.
+        /// The operation that the master sent.
         there: OperationId,
     },
-    /// Something about executors.
+    /// An action for the executor runner.
     Run(Run),
-    /// The agent was given up, for this reason: it ends when its tasks have.
+    /// The agent was removed for this reason, and exits once its tasks have ended.
     Doomed(String),
-    /// The cluster knows that the agent leaves: the process may end.
+    /// The master confirmed the unregistration; the process may exit.
     Left,
     /// End the process with this reason.
     Exit(String),
 }
 
-/// How long to stay away after a closed stream.
+/// The delay before reconnecting after a closed stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pause {
     /// Another master may serve at once.
     Short,
-    /// A rule refused the agent: only an operator changes that.
+    /// The agent was rejected, and probably will be until an operator acts.
     Long,
-    /// As long as the master said, at least.
+    /// At least the delay that the master requested.
     Told(Duration),
     /// This master belongs to another cluster: the other masters may be the right ones.
     Foreign,
@@ -112,45 +112,45 @@ pub(crate) enum Pause {
 pub(crate) enum Write {
     /// The highest fence seen.
     Fence(Fence),
-    /// The agent's name.
+    /// The agent id.
     AgentId(AgentId),
     /// The masters' public addresses.
     Masters(Vec<String>),
-    /// Orders that are begun but not settled; replaces the ones before.
+    /// Orders that are started but not settled. Replaces the previous intents.
     Intents(Vec<Order>),
-    /// What a batch changed in the total, entry by entry: however many reservations there are,
-    /// only those that its orders touched.
+    /// The entries of the total that a batch changed. The cost is independent of the number of
+    /// reservations.
     Entries {
-        /// Entries that are no more.
+        /// Entries to delete.
         removed: Vec<Resource>,
-        /// Entries as they are now, with their shares or copies.
+        /// Entries to insert or replace, with their share or copy count.
         put: Vec<(Resource, u64)>,
     },
-    /// How an order ended.
+    /// The outcome of an order.
     Settle(Box<Ended>),
-    /// Outcomes up to here are replicated.
+    /// Deletes the outcomes up to this number, which the master has replicated.
     Forget(Seq),
-    /// The last order carried out, and the last CREATE that failed.
+    /// The last executed order and the last failure that later orders may depend on.
     Applied {
-        /// Last order carried out or failed.
+        /// The last order that succeeded or failed.
         seq: Seq,
         /// Last CREATE that failed.
         failed: Seq,
     },
-    /// A volume directory that this agent made.
+    /// The record of a newly created volume directory.
     Volume(VolumeKey, VolumeRecord),
-    /// The volume is gone.
+    /// Deletes the record of a destroyed volume.
     RemoveVolume(VolumeKey),
-    /// Something about executors and tasks.
+    /// A framework, executor or task row.
     Tasks(TaskWrite),
 }
 
-/// An order that is carried out, or failed, and whose outcome the master has not acknowledged.
+/// An executed order whose outcome the master has not acknowledged.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Ended {
-    /// How.
+    /// The outcome.
     pub(crate) settled: Settled,
-    /// What it was; none where an older version of this program wrote the row.
+    /// The operation; `None` in rows of checkpoint format 1.
     pub(crate) operation: Option<Operation>,
 }
 
@@ -159,22 +159,22 @@ pub(crate) struct Ended {
 pub(crate) struct Unavailable {
     /// The volume.
     pub(crate) volume: Resource,
-    /// What is wrong, for the operator.
+    /// The cause, for the operator.
     pub(crate) reason: String,
 }
 
-/// What there is of a volume.
+/// The result of checking one volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Look {
-    /// Which.
+    /// The volume's key.
     pub(crate) key: VolumeKey,
-    /// What it is known by.
+    /// The record that the directory was checked against.
     pub(crate) record: VolumeRecord,
-    /// What is wrong with it.
+    /// The reason why the volume is unavailable, if it is.
     pub(crate) wrong: Option<String>,
 }
 
-/// What names a volume on one agent.
+/// Identifies a volume on one agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct VolumeKey {
     /// Reservation role.
@@ -184,7 +184,7 @@ pub(crate) struct VolumeKey {
 }
 
 impl VolumeKey {
-    /// The key of a volume; none when the resource is no reserved volume.
+    /// Returns the key, or `None` if the resource is not a reserved volume.
     pub(crate) fn of(volume: &Resource) -> Option<Self> {
         let persistence = volume.disk.as_ref()?.persistence.as_ref()?;
         let role = &volume.reservations.last()?.role;
@@ -192,8 +192,8 @@ impl VolumeKey {
     }
 }
 
-/// Which directory on the file system a volume is. Stands in the checkpoint, never inside the
-/// volume: users see an empty directory.
+/// Identifies a directory on its file system. It is stored outside the volume, so that users see an
+/// empty directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Marker {
     /// Device number of the file system; a reboot may change it.
@@ -205,85 +205,85 @@ pub(crate) struct Marker {
 }
 
 impl Marker {
-    /// A directory of unknown birth.
+    /// Creates a marker without a creation time.
     pub(crate) fn new(device: u64, inode: u64) -> Self {
         Self { device, inode, birth: None }
     }
 
-    /// Whether both are the same directory. The device number counts only for want of better.
+    /// Returns whether both identify the same directory. Compares device numbers only if a `birth`
+    /// is missing.
     pub(crate) fn is_same(self, other: Self) -> bool {
         let births = self.birth.zip(other.birth);
         self.inode == other.inode && births.map_or(self.device == other.device, |(a, b)| a == b)
     }
 }
 
-/// What the checkpoint says about one volume.
+/// The checkpoint's record of one volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct VolumeRecord {
     /// The order that created it.
     pub(crate) create_seq: Seq,
-    /// Its directory.
+    /// The identity of its directory.
     pub(crate) marker: Marker,
 }
 
-/// A change of volume directories, which belongs to one order.
+/// The directory changes of one order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum VolumeStep {
-    /// Make the directories, all or none.
+    /// Create the directories, all or none.
     Create {
-        /// The order.
+        /// The order's sequence number.
         seq: Seq,
-        /// Its volumes.
+        /// The volumes to create.
         volumes: Vec<Resource>,
-        /// Who wants it.
+        /// The source of the order.
         attempt: Attempt,
     },
-    /// Move the directories out of the way; each only if it is the one that was made.
+    /// Remove each directory, but only if it matches its record.
     Destroy {
-        /// The order.
+        /// The order's sequence number.
         seq: Seq,
-        /// Its volumes, each with what the checkpoint knows of it.
+        /// The volumes with their checkpoint records.
         volumes: Vec<(Resource, Option<VolumeRecord>)>,
     },
 }
 
-/// On whose word an order makes directories.
+/// The source of a CREATE, which determines how an existing directory is treated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attempt {
-    /// That of a master, which has compared the agent with its log.
+    /// A master, which has compared the agent with its log.
     Ordered,
-    /// That of the checkpoint alone, which may be an old copy: what a later order has made stays
-    /// that one's.
+    /// A replay from the checkpoint, which may be a stale copy. Directories of later orders are
+    /// left untouched.
     Replayed,
-    /// That of an operator, who restores a volume that the checkpoint has lost: it gets its data
-    /// back.
+    /// An operator who restores a volume that the checkpoint has lost. The volume keeps its data.
     Recreated,
 }
 
-/// What the checkpoint holds: all that the core needs to go on after a restart.
+/// The checkpointed state from which the core resumes after a restart.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memory {
-    /// Name given by the cluster.
+    /// The id assigned by the cluster.
     pub(crate) agent_id: Option<AgentId>,
     /// Highest fence seen.
     pub(crate) fence: Option<Fence>,
     /// The masters' public addresses, as the cluster last listed them.
     pub(crate) masters: Vec<String>,
-    /// Last order carried out or failed.
+    /// The last order that succeeded or failed.
     pub(crate) applied_seq: Seq,
     /// Last CREATE that failed.
     pub(crate) failed_seq: Seq,
     /// Outcomes not acknowledged.
     pub(crate) settled: BTreeMap<Seq, Ended>,
-    /// Orders begun but not settled.
+    /// Orders that are started but not settled.
     pub(crate) intents: Vec<Order>,
-    /// Volumes made.
+    /// The records of all volume directories.
     pub(crate) volumes: BTreeMap<VolumeKey, VolumeRecord>,
     /// Executors and tasks.
     pub(crate) tasks: TaskMemory,
 }
 
-/// Whether an order makes or removes directories.
+/// Returns whether an operation creates or removes directories.
 pub(crate) fn touches_directories(operation: &Operation) -> bool {
     match operation {
         Operation::Create { .. } | Operation::Destroy { .. } => true,
@@ -295,7 +295,7 @@ pub(crate) fn touches_directories(operation: &Operation) -> bool {
     }
 }
 
-/// Word for the kind of an operation, as in Mesos.
+/// Returns the Mesos name of an operation's type.
 pub(crate) fn operation_name(operation: &Operation) -> &'static str {
     match operation {
         Operation::Reserve { .. } => "RESERVE",
@@ -406,18 +406,18 @@ impl fmt::Display for Action {
     }
 }
 
-/// Who the agent is; fixed from start to end of the process.
+/// The agent's identity, fixed for the lifetime of the process.
 #[derive(Debug, Clone)]
 pub(crate) struct Identity {
-    /// Random name of the work directory.
+    /// The random id of the work directory.
     pub(crate) checkpoint_id: resources::types::id::CheckpointId,
-    /// Raised at each start.
+    /// Incremented at each start.
     pub(crate) boot_counter: u64,
-    /// What the agent says of itself.
+    /// The description sent at registration.
     pub(crate) info: AgentInfo,
 }
 
-/// The pause that a master's word asks for; none when the agent shall not come back.
+/// Returns the delay that a rejection asks for, or `None` if the agent must not retry.
 pub(crate) fn pause(retry: Retry, retry_after: Option<Duration>) -> Option<Pause> {
     match retry {
         Retry::Later => Some(retry_after.map_or(Pause::Long, Pause::Told)),

@@ -1,9 +1,20 @@
-//! The agent as a pure function from events to actions: fence, sequence numbers, and the same
-//! fold over orders as the master's. Knows neither sockets nor files; time and disk are the
-//! shell's. Next: `core/event.rs` (what goes in and out), `core/carry.rs` (carrying out),
-//! `core/asked.rs` (what is asked beside the orders), `core/looking.rs` (volumes that are not
-//! where they were made), `core/parting.rs` (how it leaves),
-//! `core/tasks.rs` (executors and tasks).
+//! The agent as a pure state machine: `Core::step` takes an event and returns the actions to
+//! execute, in order. The driver supplies all I/O and the time.
+//!
+//! Every message from a master carries a fence (cluster, incarnation, term). The core rejects lower
+//! fences and checkpoints a higher one before acting on its message. Orders are numbered per agent
+//! and applied exactly once, in sequence, with the same fold as on the master. An outcome is
+//! reported only after it is durable, and is kept until the master acknowledges it.
+//!
+//! - `event.rs`: events, actions and checkpoint writes
+//! - `orders.rs`: executes batches of orders
+//! - `requests.rs`: unnumbered instructions from the leader, and task output
+//! - `volume_status.rs`: volumes that become unavailable or return
+//! - `shutdown.rs`: graceful shutdown, removal and adoption
+//! - `display.rs`: one-line rendering of messages
+//! - `tasks/`: executors, tasks and status updates
+//!
+//! One batch of at most 1,024 orders runs at a time.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -37,9 +48,9 @@ use self::shutdown::Parting;
 use self::tasks::Tasks;
 use self::tasks::event::Settings;
 
-/// Most orders in one checkpoint.
+/// Maximum number of orders per checkpoint.
 const BATCH_ORDERS_MAX: usize = 1_024;
-/// Most orders that a master keeps unconfirmed per agent (architecture §4).
+/// Maximum number of unconfirmed orders that a master keeps per agent.
 const PENDING_ORDERS_MAX: u64 = 4_096;
 
 /// State of one agent.
@@ -51,8 +62,8 @@ pub(crate) struct Core {
     masters: Vec<String>,
     /// Random for each process.
     nonce: u64,
-    /// Everything the agent has, operations applied. Stands at `applied_seq` whenever no batch
-    /// is in hand.
+    /// All resources with operations applied. Corresponds to `applied_seq` unless a batch is
+    /// active.
     total: Resources,
     applied_seq: Seq,
     failed_seq: Seq,
@@ -60,7 +71,7 @@ pub(crate) struct Core {
     forget_upto: Option<Seq>,
     volumes: BTreeMap<VolumeKey, VolumeRecord>,
     unavailable: BTreeMap<VolumeKey, Unavailable>,
-    /// New tasks and volumes are refused meanwhile.
+    /// While set, new tasks and volumes are rejected.
     is_disk_full: bool,
     intents: Vec<Order>,
     queue: VecDeque<Order>,
@@ -68,28 +79,28 @@ pub(crate) struct Core {
     session: Session,
     total_is_owed: bool,
     tasks: Tasks,
-    /// What a leader asked beside orders that are not carried out yet.
+    /// Instructions that wait for the orders received before them.
     asked: VecDeque<Instruction>,
-    /// Nothing is carried out after an [`Action::Exit`].
+    /// Set by [`Action::Exit`]; later events are ignored.
     ended: bool,
     parting: Parting,
 }
 
-/// How far the open stream got.
+/// The state of the stream to the master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Session {
-    /// There is none.
+    /// No stream is open.
     Closed,
-    /// Open; the registration waits until the batch in hand is settled.
+    /// The stream is open; registration waits for the active batch to finish.
     Opened,
-    /// The registration is sent; it spoke of this order.
+    /// The registration was sent with this `applied_seq`.
     Registering(Seq),
-    /// The master knows this agent. A resend was asked from the number given.
+    /// The agent is registered. Holds the start of an outstanding resend request, if any.
     Registered(Option<Seq>),
 }
 
 impl Core {
-    /// An agent that goes on where `memory` stands, with `total` at `memory.applied_seq`.
+    /// Creates a core from recovered state. `total` must correspond to `memory.applied_seq`.
     pub(crate) fn new(
         identity: Identity,
         settings: Settings,
@@ -125,7 +136,7 @@ impl Core {
         }
     }
 
-    /// Takes in one event and says what to do about it, in order.
+    /// Handles one event and returns the actions to execute, in order.
     pub(crate) fn step(&mut self, event: Event) -> Vec<Action> {
         let mut actions = Vec::new();
         if self.ended {
@@ -160,35 +171,35 @@ impl Core {
         actions
     }
 
-    /// Everything the agent has, operations applied.
+    /// Returns all resources with operations applied.
     pub(crate) fn total(&self) -> &Resources {
         &self.total
     }
-    /// Last order carried out.
+    /// Returns the sequence number of the last executed order.
     pub(crate) fn applied_seq(&self) -> Seq {
         self.applied_seq
     }
-    /// The agent's name, once it has one.
+    /// Returns the agent id, once assigned.
     pub(crate) fn agent_id(&self) -> Option<&AgentId> {
         self.agent_id.as_ref()
     }
-    /// The highest fence that it has obeyed.
+    /// Returns the highest accepted fence.
     pub(crate) fn fence(&self) -> Option<&Fence> {
         self.fence.as_ref()
     }
-    /// Who the agent is.
+    /// Returns the identity of this process.
     pub(crate) fn identity(&self) -> &Identity {
         &self.identity
     }
-    /// Volumes whose directory is missing or not the one that was made.
+    /// Returns the volumes whose directory is missing or was replaced.
     pub(crate) fn unavailable(&self) -> impl Iterator<Item = &Unavailable> {
         self.unavailable.values()
     }
-    /// Orders whose outcome the master has not acknowledged.
+    /// Returns the orders whose outcome the master has not acknowledged.
     pub(crate) fn ended(&self) -> impl Iterator<Item = &Ended> {
         self.settled.values()
     }
-    /// Orders that are taken in and not settled, in their order.
+    /// Returns the orders that are received but not settled, in sequence.
     pub(crate) fn pending(&self) -> impl Iterator<Item = &Order> {
         self.hand.iter().flat_map(Hand::pending).chain(&self.queue)
     }
@@ -198,6 +209,7 @@ impl Core {
         if !self.masters.is_empty() {
             actions.push(Action::Masters(self.masters.clone()));
         }
+        // Finish an interrupted batch before any session opens.
         let intents = std::mem::take(&mut self.intents);
         if intents.is_empty() {
             actions.push(Action::EmptyTrash(self.applied_seq));
@@ -207,7 +219,7 @@ impl Core {
         }
     }
 
-    /// A new or ended session discards what came in on the old one and was not begun.
+    /// Discards everything from the old session that has not started. The master resends it.
     fn leave_session(&mut self) {
         self.session = Session::Closed;
         self.queue.clear();
@@ -219,7 +231,7 @@ impl Core {
         self.parting.is_said = false;
     }
 
-    /// Refuses another cluster and a lower fence.
+    /// Closes the stream and returns false if the fence is lower or belongs to another cluster.
     fn pass_fence(&mut self, fence: &Fence, actions: &mut Vec<Action>) -> bool {
         match &self.fence {
             Some(own) if own.cluster_id != fence.cluster_id => {
@@ -233,7 +245,8 @@ impl Core {
             }
             Some(own) if fence < own => {
                 let reason = format!("the master's fence {fence} is lower than {own}");
-                // A deposed leader soon hears of it; masters from before a restore never do.
+                // A deposed leader soon steps down; masters from before a restore never do, so back
+                // off longer.
                 let is_former = fence.incarnation < own.incarnation;
                 self.close(reason, if is_former { Pause::Long } else { Pause::Short }, actions);
                 false
@@ -242,9 +255,9 @@ impl Core {
         }
     }
 
-    /// A higher fence is durable before the message it came with is acted on. A refusal is no
-    /// order: whoever is turned away by a new incarnation has to come back as what it was, or
-    /// nobody could tell that it obeyed an earlier one.
+    /// Checkpoints a higher fence before its message is acted on. A rejection does not advance the
+    /// fence: an agent that a new incarnation rejects must return with its old fence, or the
+    /// masters could not detect that it executed orders of an earlier incarnation.
     fn obey(&mut self, fence: Fence, message: &MasterMessage, actions: &mut Vec<Action>) {
         let is_refusal = matches!(message, MasterMessage::Refused { .. });
         if is_refusal || self.fence.as_ref() == Some(&fence) {
@@ -275,6 +288,7 @@ impl Core {
                 }
                 self.session = Session::Registered(None);
                 actions.push(Action::Registered { agent_id, ping_interval, pings_missed_max });
+                // The registration is out of date if an order was applied since it was sent.
                 if self.applied_seq > reported_seq {
                     self.report(actions);
                 }
@@ -312,7 +326,7 @@ impl Core {
 
     fn take_orders(&mut self, orders: Vec<Order>, actions: &mut Vec<Action>) {
         let Session::Registered(asked) = self.session else {
-            let reason = "orders came before the registration was answered".to_owned();
+            let reason = "received orders before the registration was accepted".to_owned();
             self.close(reason, Pause::Short, actions);
             return;
         };
@@ -325,6 +339,7 @@ impl Core {
                     return;
                 }
             } else if order.seq > expected {
+                // Request each gap only once: all later orders in flight hit the same gap.
                 if asked != Some(expected) {
                     self.session = Session::Registered(Some(expected));
                     actions.push(Action::Send(AgentMessage::Resend { from: expected }));
@@ -335,22 +350,23 @@ impl Core {
                 self.queue.push_back(order);
             }
         }
-        // A repeated order means that its report may be lost. With orders at hand the next
-        // report comes anyway.
+        // A duplicate order suggests that its report was lost. If orders are pending, the next
+        // report follows anyway.
         if is_repeated && self.queue.is_empty() && self.hand.is_none() {
             self.report(actions);
         }
     }
 
-    /// Number of the next order that is neither applied nor already taken in.
+    /// Returns the first sequence number that is neither applied nor queued.
     fn expected_seq(&self) -> Seq {
         let queued = self.queue.back().map(|order| order.seq);
         let in_hand = self.hand.as_ref().map(Hand::upto);
         queued.or(in_hand).unwrap_or(self.applied_seq).next()
     }
 
-    /// Whether this number stands for another operation here. Then nothing may be confirmed by
-    /// number: the next registration tells the master each outcome with its operation.
+    /// Closes the stream and returns true if this sequence number was executed as a different
+    /// operation. Confirming by number would then be wrong; the next registration reports each
+    /// outcome with its operation id.
     fn is_discrepant(&mut self, order: &Order, actions: &mut Vec<Action>) -> bool {
         let Some(Ended { settled, .. }) = self.settled.get(&order.seq) else { return false };
         if settled.operation_id == order.operation_id {
@@ -362,15 +378,15 @@ impl Core {
         true
     }
 
-    /// Outcomes that are replicated need not be told again. The rows go with the next
-    /// checkpoint: until then a restart would tell them once more, which is harmless.
+    /// Drops outcomes that the master has replicated. Their rows are deleted with the next
+    /// checkpoint; a restart before then reports them again, which is harmless.
     fn acknowledge(&mut self, upto: Seq) {
         let upto = upto.min(self.applied_seq);
         self.settled = self.settled.split_off(&upto.next());
         self.forget_upto = self.forget_upto.max(Some(upto));
     }
 
-    /// Tells the master how far the agent is, when there is one that knows it.
+    /// Reports progress to the master, if registered.
     fn report(&self, actions: &mut Vec<Action>) {
         if matches!(self.session, Session::Registered(_)) {
             let exceptions = self.exceptions();
@@ -379,7 +395,7 @@ impl Core {
         }
     }
 
-    /// Sends what had to wait for the end of a batch, because it speaks of the total.
+    /// Sends the messages that describe the total, once no batch is changing it.
     fn pay_debts(&mut self, actions: &mut Vec<Action>) {
         if self.hand.is_some() {
             return;
@@ -414,7 +430,7 @@ impl Core {
     }
 }
 
-/// How to move the agent to the cluster that answered.
+/// Returns instructions for moving the agent to the cluster that responded.
 fn join_advice(cluster_id: &ClusterId) -> String {
     format!(
         "Check --master. If the masters were rebuilt, start this agent with \

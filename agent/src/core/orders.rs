@@ -1,13 +1,13 @@
-//! Carries out orders: one batch at a time, each order at its place. Nothing of a batch is
-//! reported before one transaction holds all its effects. Must not know of sessions beyond
-//! "report now". Next: `checkpoint.rs`.
+//! Executes orders in sequence, one batch at a time. Nothing is reported until one transaction
+//! holds all effects of the batch.
 //!
-//! A batch without CREATE and DESTROY is one checkpoint. One with them is stored as *intents*
-//! first; then each directory is made or moved before the next order is looked at; then one
-//! checkpoint settles everything and clears the intents. After a crash in between the same
-//! orders run again from the state before the batch, and each directory step finds out what it
-//! did already. The trash is emptied only after the settling checkpoint, so that a directory
-//! made later in the same batch cannot get the inode number of one moved before it.
+//! A batch without CREATE or DESTROY takes one checkpoint. Any other batch is first stored as
+//! *intents*. Each directory is then created or moved before the next order is examined, and a
+//! final checkpoint stores the outcomes and clears the intents. After a crash in between, the
+//! orders are replayed from the state before the batch; the directory steps are idempotent.
+//!
+//! The trash is emptied only after the final checkpoint, so that a directory created later in the
+//! batch cannot reuse the inode number of one removed earlier.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,30 +24,30 @@ use super::event::{
 };
 use super::{BATCH_ORDERS_MAX, Core, PENDING_ORDERS_MAX};
 
-/// The batch being carried out.
+/// The batch that is being executed.
 #[derive(Debug, Default)]
 pub(super) struct Hand {
-    /// Not yet looked at.
+    /// Orders that have not been examined yet.
     orders: VecDeque<Order>,
-    /// Waits for its directories.
+    /// The order that waits for its directory step.
     waiting: Option<Order>,
-    /// Rows for the settling checkpoint.
+    /// Rows for the final checkpoint.
     writes: Vec<Write>,
-    /// The total before the batch. A set costs a counter to clone.
+    /// The total before the batch. Cloning it only increments a reference count.
     before: Resources,
-    /// What its orders consumed and made: names the entries of the total that may differ.
+    /// The resources that the orders consumed or produced. Only these entries can have changed.
     touched: BTreeSet<Resource>,
-    /// Number of its last order.
+    /// The sequence number of the last order.
     upto: Seq,
-    /// Why the batch runs, which says what goes around it.
+    /// Determines the checkpoints and actions around the batch.
     origin: Origin,
-    /// Whether something was put into the trash.
+    /// Whether a directory was moved to the trash.
     has_trash: bool,
-    /// Tasks to be launched once the batch is durable.
+    /// Whether tasks must be launched once the batch is durable.
     has_launch: bool,
 }
 
-/// Where a batch comes from.
+/// The kind of a batch.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
     /// Orders that touch no directory.
@@ -55,21 +55,21 @@ pub(super) enum Origin {
     Light,
     /// Orders that are in the checkpoint as intents.
     Intents,
-    /// Intents that an earlier run of the process left.
+    /// Intents left by an earlier run of the process.
     Recovery,
 }
 
 impl Hand {
-    /// Number of the batch's last order.
+    /// Returns the sequence number of the last order.
     pub(super) fn upto(&self) -> Seq {
         self.upto
     }
-    /// Orders that are not settled.
+    /// Returns the orders that are not settled.
     pub(super) fn pending(&self) -> impl Iterator<Item = &Order> {
         self.waiting.iter().chain(&self.orders)
     }
 
-    /// The entries of the total that the batch changed.
+    /// Returns the write for the entries of the total that the batch changed, if any.
     fn entries(&self, after: &Resources) -> Option<Write> {
         let (mut removed, mut put) = (BTreeSet::new(), BTreeMap::new());
         for resource in &self.touched {
@@ -81,7 +81,7 @@ impl Hand {
             if old == new {
                 continue;
             }
-            // What is made anew may be written differently, with another creator for instance.
+            // A recreated entry may differ in more than its amount, for example in its creator.
             let stays = |old: &Resource, new: &Resource| {
                 Resource { value: new.value.clone(), ..old.clone() } == *new
             };
@@ -100,7 +100,7 @@ impl Hand {
 }
 
 impl Core {
-    /// Takes the next batch from the queue and goes as far as possible.
+    /// Executes queued batches until the queue is empty or a directory step is pending.
     pub(super) fn carry_on(&mut self, actions: &mut Vec<Action>) {
         while self.hand.is_none() && !self.queue.is_empty() && !self.ended {
             let count = self.queue.len().min(BATCH_ORDERS_MAX);
@@ -114,7 +114,7 @@ impl Core {
         }
     }
 
-    /// Carries out `orders`, which follow on what is applied.
+    /// Starts a batch. `orders` must directly follow `applied_seq`.
     pub(super) fn begin(&mut self, orders: Vec<Order>, origin: Origin, actions: &mut Vec<Action>) {
         let upto = orders.last().map_or(self.applied_seq, |order| order.seq);
         let before = self.total.clone();
@@ -122,7 +122,7 @@ impl Core {
         self.advance(actions);
     }
 
-    /// The directories of the waiting CREATE are made, or could not be.
+    /// Resumes the batch with the result of the pending CREATE.
     pub(super) fn made(
         &mut self,
         seq: Seq,
@@ -141,7 +141,7 @@ impl Core {
         self.advance(actions);
     }
 
-    /// The directories of the waiting DESTROY are out of the way.
+    /// Resumes the batch after the directories of the pending DESTROY are removed.
     pub(super) fn removed(&mut self, seq: Seq, actions: &mut Vec<Action>) {
         let Some(order) = self.take_waiting(seq) else { return };
         let count = volumes_of(&order.operation).len();
@@ -161,6 +161,8 @@ impl Core {
     fn advance(&mut self, actions: &mut Vec<Action>) {
         while let Some(order) = self.hand.as_mut().and_then(|hand| hand.orders.pop_front()) {
             if let Err(why) = self.total.check(&order.operation) {
+                // The master checked this order against its copy of the total, so the two copies
+                // have diverged. Continuing could destroy data.
                 if !self.may_fail(&order) {
                     self.ended = true;
                     actions.push(Action::Exit(format!(
@@ -202,8 +204,8 @@ impl Core {
         self.settle_hand(actions);
     }
 
-    /// The reason to refuse an order that fits: a full disk, or a volume that cannot be
-    /// used, or is.
+    /// Returns the reason to fail an order that fits the total: a full disk, or a volume that is
+    /// unavailable or in use.
     fn obstacle(&self, order: &Order) -> Option<String> {
         match &order.operation {
             Operation::Create { .. } | Operation::Launch(_) if self.is_disk_full => Some(
@@ -220,7 +222,7 @@ impl Core {
                 });
                 broken.or_else(|| self.tasks.refusal(launch))
             }
-            // The master refuses it before it becomes an order.
+            // The master normally rejects this before it becomes an order.
             Operation::Destroy { volumes } => {
                 volumes.iter().filter_map(VolumeKey::of).find_map(|key| {
                     let user = self.tasks.user_of(&key)?;
@@ -235,9 +237,9 @@ impl Core {
         }
     }
 
-    /// A CREATE may fail here, and a launch, on which nothing depends. So may an order that was
-    /// committed before the master could know of a failure: at most as many orders later as may
-    /// be pending.
+    /// Returns whether an order may fail without proving that agent and master have diverged. A
+    /// CREATE or a launch always may. So may an order that was committed before the master could
+    /// know of an earlier failure, which is at most `PENDING_ORDERS_MAX` orders later.
     fn may_fail(&self, order: &Order) -> bool {
         let depends = self.failed_seq > Seq::default()
             && order.seq.0 <= self.failed_seq.0.saturating_add(PENDING_ORDERS_MAX);
@@ -270,7 +272,7 @@ impl Core {
         }
     }
 
-    /// Notes for each volume of the order which directory it is now, or that it has none.
+    /// Records the new directory of each volume of the order, or its removal.
     fn record_volumes(&mut self, order: &Order, records: Vec<Option<(Seq, Marker)>>) {
         let Some(hand) = &mut self.hand else { return };
         let keys = volumes_of(&order.operation).iter().map(VolumeKey::of);
@@ -298,7 +300,7 @@ impl Core {
     }
 
     fn fail_order(&mut self, order: Order, reason: String) {
-        // What only depends on a failed CREATE must not let yet later orders fail.
+        // A dependent failure must not extend the window in which later orders may fail.
         if matches!(order.operation, Operation::Create { .. }) {
             self.failed_seq = order.seq;
         }
@@ -315,7 +317,7 @@ impl Core {
         }
     }
 
-    /// Every order of the batch is settled: one checkpoint, then the report.
+    /// Finishes the batch with one checkpoint, and only then launches tasks and reports.
     fn settle_hand(&mut self, actions: &mut Vec<Action>) {
         let Some(mut hand) = self.hand.take() else { return };
         self.applied_seq = hand.upto;
@@ -345,7 +347,7 @@ impl Core {
         self.pay_debts(actions);
     }
 
-    /// Failed orders that the master has not acknowledged.
+    /// Returns the failed orders that the master has not acknowledged.
     pub(super) fn exceptions(&self) -> BTreeMap<Seq, String> {
         let failed = |Ended { settled, .. }: &Ended| match &settled.outcome {
             Outcome::Finished => None,
@@ -355,7 +357,7 @@ impl Core {
     }
 }
 
-/// A launch stands in the rows of its tasks: their names are enough here.
+/// Strips the payload of a launch, which the task rows already store.
 fn brief(operation: Operation) -> Operation {
     match operation {
         Operation::Launch(mut launch) => {

@@ -1,5 +1,5 @@
-//! What a leader asks beside its orders, what is told of tasks, and what readers see of them.
-//! Next: `core/tasks.rs`.
+//! Executes the leader's unnumbered instructions, flushes task output, and exposes tasks to
+//! readers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,32 +14,33 @@ use super::tasks::row::{ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow}
 use super::{Core, Session};
 
 impl Core {
-    /// Frameworks with something here.
+    /// Returns the frameworks that have a task or executor on this agent.
     pub(crate) fn frameworks(&self) -> &BTreeMap<FrameworkId, FrameworkRow> {
         self.tasks.frameworks()
     }
-    /// Executors that run, or are about to.
+    /// Returns the running and starting executors.
     pub(crate) fn executors(&self) -> impl Iterator<Item = (&ExecutorName, &ExecutorRow)> {
         self.tasks.executors()
     }
-    /// Tasks that run, or ended and are not acknowledged.
+    /// Returns the tasks that are live or whose terminal status is unacknowledged.
     pub(crate) fn tasks(&self) -> impl Iterator<Item = (&TaskName, &TaskRow, &StatusRow)> {
         self.tasks.tasks()
     }
-    /// The last tasks that ended and were acknowledged, in their order.
+    /// Returns the most recently completed tasks, oldest first.
     pub(crate) fn completed_tasks(&self) -> impl Iterator<Item = &CompletedTask> {
         self.tasks.completed_tasks()
     }
-    /// The last executors that ended, in their order.
+    /// Returns the most recently completed executors, oldest first.
     pub(crate) fn completed_executors(&self) -> impl Iterator<Item = &(ExecutorName, ExecutorRow)> {
         self.tasks.completed_executors()
     }
-    /// When the shell has to say the time again at the latest, since the start of the process.
+    /// Returns the deadline for the next tick, measured from process start.
     pub(crate) fn next_tick(&self) -> Option<Duration> {
         self.tasks.next_tick()
     }
 
-    /// Does what was asked beside the orders, once those before it are carried out.
+    /// Executes queued instructions once all earlier orders are done, so that a kill cannot
+    /// overtake its launch.
     pub(super) fn answer_asked(&mut self) {
         if self.hand.is_some() || !self.queue.is_empty() {
             return;
@@ -64,7 +65,7 @@ impl Core {
         }
     }
 
-    /// Tasks of this framework that are to be killed before they are launched.
+    /// Returns the framework's tasks that already have a kill queued.
     pub(super) fn killed_before(&self, framework_id: &FrameworkId) -> BTreeSet<TaskId> {
         let killed = self.asked.iter().filter_map(|instruction| match instruction {
             Instruction::Kill { framework_id: of, task_id, .. } => {
@@ -79,7 +80,7 @@ impl Core {
         killed.collect()
     }
 
-    /// One checkpoint for all that changed about tasks, then what comes after it.
+    /// Checkpoints all task changes, then emits the actions and messages that depend on them.
     pub(super) fn tell_of_tasks(&mut self, actions: &mut Vec<Action>) {
         let out = self.tasks.flush();
         if !out.writes.is_empty() {
@@ -89,7 +90,8 @@ impl Core {
         actions.extend(out.runs.into_iter().map(Action::Run));
         match self.session {
             Session::Registered(_) => {}
-            // The registration that is under way still lists these executors.
+            // The registration in flight still lists these executors, so report their exits
+            // afterwards.
             Session::Registering(_) => return self.tasks.defer_exits(out.exits),
             Session::Closed | Session::Opened => return,
         }

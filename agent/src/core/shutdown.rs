@@ -1,7 +1,5 @@
-//! How an agent leaves: in order, when its tasks have ended and the cluster knows that it goes; or
-//! because it was given up, when its tasks have ended. Also how it takes over what an operator
-//! chose after its disk was restored. What it holds stays on its disk in each case. Next:
-//! `core/tasks.rs`.
+//! Handles graceful shutdown, removal by an operator, and adoption after a restored disk.
+//! Reservations and volumes stay on disk in all three cases.
 
 use resources::cluster::message::AgentMessage;
 use resources::types::id::Seq;
@@ -9,19 +7,19 @@ use resources::types::id::Seq;
 use super::event::{Action, Pause, Write};
 use super::{Core, Session};
 
-/// How far the agent is with leaving.
+/// The progress of a shutdown.
 #[derive(Debug, Default)]
 pub(super) struct Parting {
-    /// It waits no longer for acknowledgements of what its tasks came to.
+    /// Whether to unregister without waiting for status acknowledgements.
     pub(super) is_pressed: bool,
-    /// It said so on the open stream.
+    /// Whether `Unregister` was sent on the open stream.
     pub(super) is_said: bool,
-    /// It was given up: it ends with this once its tasks have.
+    /// Set if the agent was removed. It exits with this reason once its tasks have ended.
     pub(super) doom: Option<String>,
 }
 
 impl Core {
-    /// Takes the next step of leaving, if the agent leaves and its tasks have ended.
+    /// Unregisters or exits if a shutdown is in progress and all executors have exited.
     pub(super) fn part(&mut self, actions: &mut Vec<Action>) {
         if !self.tasks.is_retired() {
             return;
@@ -34,7 +32,8 @@ impl Core {
         let is_due = self.parting.is_pressed || self.tasks.is_empty();
         if is_registered && is_due && self.hand.is_none() && !self.parting.is_said {
             self.parting.is_said = true;
-            // With what each task came to by now, also where an earlier word waits.
+            // Resend first: each update carries the task's latest state, even if an earlier status
+            // is unacknowledged.
             self.tasks.say_everything();
             let statuses = self.tasks.outgoing();
             if !statuses.is_empty() {
@@ -44,8 +43,7 @@ impl Core {
         }
     }
 
-    /// An operator gave the agent up: nothing of its tasks may go on. Whatever it has on disk is
-    /// left to whoever looks for it.
+    /// Kills all tasks because an operator removed the agent. Data on disk is kept.
     pub(super) fn given_up(&mut self, reason: &str, actions: &mut Vec<Action>) {
         let reason = format!(
             "the master refused this agent: {reason}; its tasks are ended, nothing was removed \
@@ -57,7 +55,7 @@ impl Core {
         self.close(reason, Pause::Long, actions);
     }
 
-    /// The cluster knows that the agent goes.
+    /// Handles the master's confirmation of `Unregister`.
     pub(super) fn unregistered(&mut self, actions: &mut Vec<Action>) {
         if self.parting.is_said {
             self.ended = true;
@@ -65,11 +63,12 @@ impl Core {
         }
     }
 
-    /// An operator made the books those of this agent: it counts on from `applied_seq`. What it
-    /// holds must be what the operator saw. What it did since under later orders stays done.
+    /// Continues from `applied_seq` after an operator accepted this agent's resources as the truth.
+    /// The total must match the digest that the operator saw. Does nothing if later orders were
+    /// already applied.
     pub(super) fn adopt(&mut self, applied_seq: Seq, digest: u128, actions: &mut Vec<Action>) {
         if self.hand.is_some() || !self.queue.is_empty() {
-            let reason = "an adoption came while orders are carried out".to_owned();
+            let reason = "received an adoption while orders are executing".to_owned();
             self.close(reason, Pause::Short, actions);
             return;
         }
@@ -83,7 +82,7 @@ impl Core {
         }
         if self.applied_seq < applied_seq || self.failed_seq < applied_seq {
             self.applied_seq = applied_seq;
-            // Orders that were given before the choice may not fit any more.
+            // Orders issued before the adoption may no longer fit, and must be allowed to fail.
             self.failed_seq = applied_seq;
             self.settled.clear();
             self.forget_upto = None;

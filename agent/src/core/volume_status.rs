@@ -1,5 +1,5 @@
-//! Volumes that are not where they were made, or are back there. The master hears of it by a new
-//! registration, which names what is unavailable. Next: `core/parting.rs`.
+//! Tracks volumes that become unavailable or return. The agent reports a change by registering
+//! again, because the registration lists the unavailable volumes.
 
 use resources::resource::Resource;
 
@@ -7,7 +7,7 @@ use super::event::{Action, Look, Pause, Unavailable, VolumeRecord};
 use super::{Core, Session};
 
 impl Core {
-    /// Volumes with what they are known by.
+    /// Returns all volumes with their checkpoint records.
     pub(crate) fn made_volumes(&self) -> Vec<(Resource, VolumeRecord)> {
         let made = self.volumes.iter().filter_map(|(key, record)| {
             let volume = self.total.find_volume(&key.role, &key.id)?;
@@ -16,8 +16,8 @@ impl Core {
         made.collect()
     }
 
-    /// Takes note of what there is of volumes. One that was destroyed or made since the look is
-    /// another; while a batch is in hand nothing is where it will be.
+    /// Applies the result of a volume check. Ignores volumes destroyed or recreated since the
+    /// check, and the whole result while a batch is moving directories.
     pub(super) fn looked(&mut self, looks: Vec<Look>, actions: &mut Vec<Action>) {
         if self.hand.is_some() {
             return;
@@ -38,7 +38,7 @@ impl Core {
             has_moved |= was.is_none();
         }
         if has_moved && matches!(self.session, Session::Registered(_)) {
-            let reason = "the master is to hear which volumes are unavailable".to_owned();
+            let reason = "reregistering to report a change in volume availability".to_owned();
             self.close(reason, Pause::Short, actions);
         }
     }

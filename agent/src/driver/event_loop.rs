@@ -1,5 +1,4 @@
-//! The desk at which everything about the agent comes in, in one order: the loop of the driver's
-//! thread. Next: `driver/notes.rs`.
+//! The agent's event loop: handles all inputs in order on the driver's thread.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc as thread_channel;
@@ -32,12 +31,12 @@ use crate::storage::checkpoint::Checkpoint;
 use crate::storage::checkpoint::free_space::Headroom;
 use crate::storage::volumes::Volumes;
 
-/// Orders of one stream that are taken in together.
+/// Stop merging queued order messages once a batch has this many orders.
 const ORDERS_MAX: usize = 1_024;
-/// Events of executors that are stored together.
+/// Maximum number of executor events per checkpoint.
 const EVENTS_MAX: usize = 256;
 
-/// What the driver's thread works with.
+/// The state of the driver's thread.
 pub(super) struct Desk {
     pub(super) core: Core,
     pub(super) checkpoint: Checkpoint,
@@ -51,16 +50,16 @@ pub(super) struct Desk {
     pub(super) state: watch::Sender<State>,
     pub(super) masters: watch::Sender<Vec<String>>,
     pub(super) runner: Runner,
-    /// When the core's time began.
+    /// The origin of the core's monotonic clock.
     pub(super) begun: Instant,
     pub(super) timer: thread_channel::Sender<Option<Instant>>,
-    /// What the timer was told.
+    /// The deadline last sent to the timer thread.
     pub(super) alarm_at: Option<Instant>,
     pub(super) measured: Measured,
     pub(super) usage: watch::Receiver<Usage>,
     pub(super) sweep: Sweep,
     pub(super) lookout: Lookout,
-    /// Tasks whose end was told to the log.
+    /// Tasks whose terminal state has been logged.
     pub(super) ended: BTreeSet<TaskName>,
 }
 
@@ -84,7 +83,7 @@ impl Desk {
                     self.step(Event::Tasks(events));
                 }
                 Input::Subscribe(subscription, answer) => {
-                    // An error means that the executor is gone again.
+                    // An error means that the executor has disconnected.
                     let _gone = answer.send(self.subscribe(*subscription));
                 }
                 Input::Call(name, event, answer) => {
@@ -124,7 +123,7 @@ impl Desk {
                 }
                 Input::View(answer) => {
                     self.check_disk();
-                    // An error means that nobody waits any more.
+                    // An error means that the caller has dropped the receiver.
                     let _unread = answer.send(self.view());
                 }
                 Input::Stop => {
@@ -135,7 +134,7 @@ impl Desk {
         }
     }
 
-    /// Tells the core when the disk has run full, or has space again.
+    /// Notifies the core when the disk becomes full or has space again.
     fn check_disk(&mut self) {
         let was_full = self.headroom.is_full();
         self.headroom.check();
@@ -174,7 +173,7 @@ impl Desk {
         }
     }
 
-    /// Reads what the core decides by in messages whose form it does not know.
+    /// Decodes the protobuf fields that the core needs, and passes them ahead of the message.
     fn describe(&mut self, message: &MasterMessage) {
         let events = described(message);
         if !events.is_empty() {
@@ -204,13 +203,13 @@ impl Desk {
         Ok(events)
     }
 
-    /// Volumes that the core takes for unavailable.
+    /// Returns the volumes that the core considers unavailable.
     fn missing(&self) -> Missing {
         let missing = self.core.unavailable();
         missing.filter_map(|it| Some((VolumeKey::of(&it.volume)?, it.reason.clone()))).collect()
     }
 
-    /// Tells the threads in the background what there is to look at.
+    /// Sends the current volumes and containers to the background threads.
     pub(super) fn look_around(&mut self) {
         self.measured.set(self.core.total().volumes().cloned().collect());
         let live = self.core.executors().map(|(_, row)| row.container.clone());
@@ -260,7 +259,10 @@ impl Desk {
                 }
             }
             Action::Discrepancy { seq, here, there } => {
-                error!(%seq, operation_id = %here, %there, "one order, two operations");
+                error!(
+                    %seq, operation_id = %here, %there,
+                    "master and agent have different operations under one sequence number"
+                );
             }
             Action::Run(Run::Retired) => self.reach(State::Retired),
             Action::Doomed(reason) => self.reach(State::Doomed(reason)),
@@ -270,7 +272,7 @@ impl Desk {
         }
     }
 
-    /// Tells how far the driver is. What was said of an end is not taken back.
+    /// Publishes a new driver state, unless it would undo a shutdown.
     fn reach(&self, next: State) {
         self.state.send_if_modified(|state| {
             let is_news = match &next {
@@ -287,6 +289,7 @@ impl Desk {
 
     fn send(&mut self, message: AgentMessage) {
         let Some(stream) = &self.stream else { return };
+        // Never block the loop on a slow master. Registering again recovers the dropped state.
         if let Err(mpsc::error::TrySendError::Full(_)) = stream.outbox.try_send(message) {
             let reason = "the master does not read its messages".to_owned();
             self.signal(Signal::Close { reason, pause: Pause::Short });
@@ -297,7 +300,7 @@ impl Desk {
 
     fn signal(&self, signal: Signal) {
         if let Some(stream) = &self.stream {
-            // An error means that the stream ended meanwhile, which is an input of its own.
+            // An error means that the stream has ended, which arrives as a separate input.
             let _ended = stream.signals.send(signal);
         }
     }
@@ -342,7 +345,7 @@ impl Desk {
     }
 }
 
-/// What the core decides by in messages whose form it does not know.
+/// Returns events with the decoded protobuf fields that the core needs from a message.
 pub(super) fn described(message: &MasterMessage) -> Vec<TaskEvent> {
     match message {
         MasterMessage::Orders(orders) => {
@@ -361,8 +364,8 @@ pub(super) fn described(message: &MasterMessage) -> Vec<TaskEvent> {
     }
 }
 
-/// Orders that wait behind these on the same stream go into the same checkpoint. Gives back the
-/// first input that is none of them.
+/// Merges consecutive queued orders of the same stream, so that they share a checkpoint. Returns
+/// the first other input.
 fn more_orders(
     inbox: &mut mpsc::Receiver<Input>,
     id: StreamId,
@@ -382,8 +385,7 @@ fn more_orders(
     None
 }
 
-/// Events of executors that wait behind these go into the same checkpoint. Gives back the first
-/// input that is none of them.
+/// Merges queued executor events, so that they share a checkpoint. Returns the first other input.
 fn more_events(inbox: &mut mpsc::Receiver<Input>, events: &mut Vec<TaskEvent>) -> Option<Input> {
     while events.len() < EVENTS_MAX {
         match inbox.try_recv().ok()? {
@@ -394,7 +396,7 @@ fn more_events(inbox: &mut mpsc::Receiver<Input>, events: &mut Vec<TaskEvent>) -
     None
 }
 
-/// Whether no number is missing between the two.
+/// Returns whether `more` continues `orders` without a gap.
 fn follow(orders: &[Order], more: &[Order]) -> bool {
     orders.last().zip(more.first()).is_some_and(|(last, first)| last.seq.next() == first.seq)
 }

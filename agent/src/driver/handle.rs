@@ -1,5 +1,4 @@
-//! How others speak to the driver: sessions, the HTTP server, and what runs for the agent. Next:
-//! `driver/view.rs`.
+//! The interface through which sessions, the HTTP server and the runner reach the event loop.
 
 use std::time::Duration;
 
@@ -15,78 +14,78 @@ use super::View;
 use crate::core::event::{Event, Pause};
 use crate::core::tasks::event::TaskEvent;
 
-/// Tells one stream from the ones before it.
+/// Distinguishes a stream from earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StreamId(pub(crate) u64);
 
-/// The way out of one open stream.
+/// The sending side of an open stream to a master.
 #[derive(Debug)]
 pub(crate) struct Stream {
-    /// Its name.
+    /// The stream's id.
     pub(crate) id: StreamId,
-    /// Messages to the master. Full means that the master does not read: the stream is closed.
+    /// Messages to the master. If the queue fills up, the stream is closed.
     pub(crate) outbox: mpsc::Sender<AgentMessage>,
-    /// What the core says about the stream.
+    /// Signals from the core to the session.
     pub(crate) signals: mpsc::UnboundedSender<Signal>,
 }
 
-/// What the core says about a stream.
+/// A signal from the core to the session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Signal {
-    /// The master knows the agent.
+    /// The master accepted the registration.
     Registered {
-        /// Its id.
+        /// The agent id.
         agent_id: AgentId,
-        /// How often pings come.
+        /// The interval between the master's pings.
         ping_interval: Duration,
     },
-    /// Give it up.
+    /// Close the stream.
     Close {
-        /// Why.
+        /// The reason, for the log.
         reason: String,
-        /// How long to stay away.
+        /// The delay before reconnecting.
         pause: Pause,
     },
 }
 
-/// How far the driver is.
+/// The lifecycle state of the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum State {
-    /// Finishes what an earlier run began.
+    /// The unfinished orders of an earlier run are being replayed.
     Recovering,
     /// Sessions may be opened.
     Ready,
-    /// No executor is left, as was asked: the agent may end.
+    /// All executors have exited after a shutdown or cleanup request.
     Retired,
-    /// The cluster knows that the agent leaves.
+    /// The master confirmed the unregistration.
     Left,
-    /// The agent was given up, for this reason: it ends when its tasks have.
+    /// The agent was removed for this reason, and exits once its tasks have ended.
     Doomed(String),
     /// The agent must end, for this reason.
     Exit(String),
 }
 
-/// Why an executor's call is refused.
+/// The reason for rejecting an executor's call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExecutorRefusal {
-    /// No such framework here.
+    /// The framework is unknown.
     Framework,
-    /// No such executor here, or none that speaks for itself.
+    /// The executor is unknown, or is not a custom executor.
     Executor,
-    /// It has no stream.
+    /// The executor has no open stream.
     NotSubscribed,
-    /// The agent is about to end.
+    /// The agent is shutting down.
     Ending,
 }
 
-/// An executor that opens its stream.
+/// The content of an executor's SUBSCRIBE call.
 #[derive(Debug)]
 pub(crate) struct Subscription {
-    /// Which.
+    /// The executor.
     pub(crate) executor: ExecutorName,
-    /// Tasks that it knows.
+    /// The unacknowledged tasks that it knows.
     pub(crate) tasks: Vec<TaskId>,
-    /// What it said and was not acknowledged.
+    /// Its unacknowledged status updates.
     pub(crate) updates: Vec<TaskStatus>,
 }
 
@@ -105,7 +104,7 @@ pub(super) enum Input {
     Stop,
 }
 
-/// Speaks to the driver. Clones speak to the same one.
+/// A cloneable handle to the event loop.
 #[derive(Debug, Clone)]
 pub(crate) struct Handle {
     pub(super) inputs: mpsc::Sender<Input>,
@@ -113,44 +112,44 @@ pub(crate) struct Handle {
     pub(super) masters: watch::Receiver<Vec<String>>,
 }
 
-/// The way for what happens to executors.
+/// Sends executor events to the event loop.
 #[derive(Debug, Clone)]
 pub(crate) struct Events(pub(super) mpsc::Sender<Input>);
 
 impl Events {
-    /// Tells the core.
+    /// Sends an event to the core.
     pub(crate) async fn send(&self, event: TaskEvent) {
         if self.0.send(Input::Tasks(event)).await.is_err() {
-            debug!("the agent's core has ended");
+            debug!("the agent's event loop has stopped");
         }
     }
 }
 
 impl Handle {
-    /// A stream is open: the core registers on it. Ends every earlier one.
+    /// Replaces the current stream. The core then registers on the new one.
     pub(crate) async fn opened(&self, stream: Stream) {
         self.send(Input::Opened(stream)).await;
     }
-    /// A message came in.
+    /// Delivers a message from the master.
     pub(crate) async fn received(&self, id: StreamId, fence: Fence, message: MasterMessage) {
         self.send(Input::Received(id, fence, message)).await;
     }
-    /// The stream ended.
+    /// Reports that the stream has ended.
     pub(crate) async fn closed(&self, id: StreamId) {
         self.send(Input::Closed(id)).await;
     }
-    /// The agent as it is now; none when it is ending.
+    /// Returns a snapshot of the agent, or `None` if the loop has stopped.
     pub(crate) async fn view(&self) -> Option<View> {
         let (answer, view) = oneshot::channel();
         self.send(Input::View(answer)).await;
         view.await.ok()
     }
-    /// Ends every executor; the state turns to `Retired` when none is left.
+    /// Shuts down all executors. The state becomes `Retired` when none is left.
     pub(crate) async fn retire(&self) {
         self.send(Input::Tasks(TaskEvent::Retire)).await;
     }
-    /// Says that the agent leaves, whatever was not acknowledged; the state turns to `Left` when
-    /// the cluster knows.
+    /// Unregisters without waiting for acknowledgements. The state becomes `Unregistered` when the
+    /// master confirms.
     pub(crate) async fn part(&self) {
         self.send(Input::Event(Event::Leave)).await;
     }
@@ -163,7 +162,7 @@ impl Handle {
         self.send(Input::Subscribe(Box::new(subscription), answer)).await;
         stream.await.unwrap_or(Err(ExecutorRefusal::Ending))
     }
-    /// Passes on what a subscribed executor says.
+    /// Delivers a call from a subscribed executor.
     pub(crate) async fn call(
         &self,
         executor: ExecutorName,
@@ -173,18 +172,18 @@ impl Handle {
         self.send(Input::Call(executor, event, answer)).await;
         done.await.unwrap_or(Err(ExecutorRefusal::Ending))
     }
-    /// The masters that the cluster last listed, also in an earlier run of the agent.
+    /// Returns the latest list of masters, which may come from the checkpoint.
     pub(crate) fn masters(&self) -> Vec<String> {
         self.masters.borrow().clone()
     }
-    /// How far the driver is.
+    /// Returns a receiver for the driver's state.
     pub(crate) fn state(&self) -> watch::Receiver<State> {
         self.state.clone()
     }
 
     async fn send(&self, input: Input) {
         if self.inputs.send(input).await.is_err() {
-            debug!("the agent's core has ended");
+            debug!("the agent's event loop has stopped");
         }
     }
 }

@@ -1,11 +1,18 @@
-//! The one loop that owns the core, the checkpoint and the volumes: takes inputs in order, steps
-//! the core, does its actions in order. Holds no decision. Next: `driver/desk.rs` and
-//! `driver/handle.rs`, then `runner.rs` and `session.rs`.
+//! The event loop that owns the core, the checkpoint and the volumes. It takes inputs in order,
+//! steps the core and executes its actions in order. All decisions are the core's.
 //!
-//! It runs on a thread of its own, because a checkpoint waits for the disk. Volume directories
-//! are changed on a second thread, which reports back as an input, so that pings are answered
-//! while a large mount is emptied. The trash is emptied on a third; a fourth one wakes the loop
-//! when something is late.
+//! The loop has its own thread because checkpoints block on the disk. A second thread changes
+//! volume directories and reports back, so that pings are answered while a large mount is emptied.
+//! A third empties the trash, and a fourth wakes the loop at deadlines.
+//!
+//! - `event_loop.rs`: the loop
+//! - `handle.rs`: the interface for sessions, the HTTP server and the runner
+//! - `view.rs`: a snapshot of the agent for readers
+//! - `reporting.rs`: logs and counts checkpointed changes
+//! - `volume_monitor.rs`: checks the volumes periodically
+//! - `emulated/`: a driver without real disks or processes
+//!
+//! At most 1,024 inputs are queued. A storage failure aborts the process.
 
 pub(crate) mod emulated;
 mod event_loop;
@@ -35,7 +42,7 @@ use crate::startup::recovery::Recovered;
 use crate::storage::checkpoint::free_space::Headroom;
 use crate::storage::volumes::Volumes;
 
-/// Inputs that may wait; a sender waits beyond it.
+/// Capacity of the input queue. Senders wait when it is full.
 const INPUTS_MAX: usize = 1_024;
 
 /// The driver's thread.
@@ -46,8 +53,8 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Starts with what the checkpoint held. Executors are run by `program`. Must be called
-    /// within a runtime.
+    /// Starts the threads from recovered state. `program` runs the supervisors. Must be called
+    /// within a Tokio runtime.
     pub(crate) fn start(recovered: Recovered, program: Program) -> std::io::Result<Self> {
         let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
         let (state_tx, state) = watch::channel(State::Recovering);
@@ -114,12 +121,12 @@ impl Driver {
         Ok(Self { thread, handle })
     }
 
-    /// A way to speak to the driver.
+    /// Returns a handle to the driver.
     pub(crate) fn handle(&self) -> Handle {
         self.handle.clone()
     }
 
-    /// Ends the threads: what is in work is finished first.
+    /// Stops the threads after they finish their current work.
     pub(crate) async fn stop(self) {
         // An error means that the thread has ended already.
         let _ended = self.handle.inputs.send(Input::Stop).await;
@@ -157,7 +164,7 @@ fn change_volumes(
     }
 }
 
-/// Wakes the loop at the last deadline that it named.
+/// Sends a tick to the loop when its most recent deadline expires.
 fn wake(deadlines: &thread_channel::Receiver<Option<Instant>>, inputs: &mpsc::Sender<Input>) {
     let mut deadline: Option<Instant> = None;
     loop {
@@ -178,8 +185,8 @@ fn wake(deadlines: &thread_channel::Receiver<Option<Instant>>, inputs: &mpsc::Se
     }
 }
 
-/// Ends the process at once: after a failed write nothing may be told to anybody, and the next
-/// start begins at what is durable.
+/// Aborts the process. Nothing may be reported after a failed write; the next start resumes from
+/// the durable state.
 fn abort(reason: &str) -> ! {
     error!(reason, "storage failed: the agent aborts");
     std::process::abort()

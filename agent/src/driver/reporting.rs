@@ -1,4 +1,4 @@
-//! What of a checkpoint is told to the log and to the metrics. Next: `driver/handle.rs`.
+//! Logs and counts the changes in each committed checkpoint.
 
 use tracing::{debug, info, info_span};
 
@@ -12,7 +12,7 @@ use crate::core::tasks::row::TaskName;
 use crate::metrics::Counters;
 
 impl Desk {
-    /// Tells of rows that are durable now, with whose they are and under which leader.
+    /// Logs and counts committed rows, in a span with the agent id and the leader's term.
     pub(super) fn note(&mut self, writes: &[Write]) {
         let agent_id = self.core.agent_id().map(AgentId::as_str);
         let term = self.core.fence().map(|fence| fence.term.0);
@@ -23,7 +23,7 @@ impl Desk {
         }
     }
 
-    /// An end is told once, however often its row is written.
+    /// Logs a task's terminal state once, however often its row is written.
     fn note_end(&mut self, write: &Write) {
         match write {
             Write::Tasks(TaskWrite::Status(name, row))
@@ -42,7 +42,7 @@ impl Desk {
     }
 }
 
-/// Whether there are other volumes or executors now.
+/// Returns whether the write changes the set of volumes or executors.
 pub(super) fn changes_surroundings(write: &Write) -> bool {
     matches!(
         write,
@@ -54,7 +54,7 @@ pub(super) fn ends_executor(write: &Write) -> bool {
     matches!(write, Write::Tasks(TaskWrite::Executor(_, None)))
 }
 
-/// What a user may ask about later: volumes, and orders that failed.
+/// Logs and counts order outcomes, volume changes and launches.
 fn note(write: &Write, counters: &mut Counters) {
     match write {
         Write::Settle(ended) => {

@@ -1,4 +1,4 @@
-//! A picture of the agent, for its HTTP server. Pure data.
+//! A snapshot of the agent's state for the HTTP server.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,35 +17,35 @@ use crate::metrics::Counters;
 /// The agent at one moment.
 #[derive(Debug, Clone)]
 pub(crate) struct View {
-    /// Who it is.
+    /// The agent's identity.
     pub(crate) identity: Identity,
-    /// Its name, once it has one.
+    /// The agent id, once assigned.
     pub(crate) agent_id: Option<AgentId>,
-    /// Everything it has.
+    /// All resources with operations applied.
     pub(crate) total: Resources,
-    /// Last order carried out.
+    /// The last executed order.
     pub(crate) applied_seq: Seq,
     /// Volumes whose directory cannot be used.
     pub(crate) unavailable: Vec<Unavailable>,
     /// Orders whose outcome is not acknowledged.
     pub(crate) ended: Vec<Ended>,
-    /// Orders taken in and not settled.
+    /// Orders that are received but not settled.
     pub(crate) pending: Vec<Order>,
-    /// Whether a leading master knows the agent now.
+    /// Whether the agent is registered with the leader.
     pub(crate) is_registered: bool,
-    /// Since the start.
+    /// The counters since process start.
     pub(crate) counters: Counters,
-    /// Frameworks with something here.
+    /// Frameworks that have a task or executor on this agent.
     pub(crate) frameworks: BTreeMap<FrameworkId, FrameworkRow>,
     /// Executors that run, or are about to.
     pub(crate) executors: Vec<ExecutorView>,
-    /// The last ones that ended, newest last.
+    /// Recently completed executors, oldest first.
     pub(crate) completed_executors: Vec<ExecutorView>,
     /// Tasks that run, or ended and are not acknowledged.
     pub(crate) tasks: Vec<TaskView>,
-    /// The last ones that are over, newest last.
+    /// Recently completed tasks, oldest first.
     pub(crate) completed_tasks: Vec<TaskView>,
-    /// What volumes hold, as far as it was measured.
+    /// The latest measured disk usage of the volumes.
     pub(crate) disk: Usage,
     /// Whether the work directory's disk is full.
     pub(crate) is_disk_full: bool,
@@ -56,22 +56,22 @@ pub(crate) struct View {
 /// An executor.
 #[derive(Debug, Clone)]
 pub(crate) struct ExecutorView {
-    /// Its name.
+    /// The framework and executor id.
     pub(crate) name: ExecutorName,
-    /// What is known of it.
+    /// The checkpointed row.
     pub(crate) row: ExecutorRow,
-    /// Its sandbox.
+    /// The sandbox directory.
     pub(crate) directory: PathBuf,
 }
 
 /// A task.
 #[derive(Debug, Clone)]
 pub(crate) struct TaskView {
-    /// Its name.
+    /// The framework and task id.
     pub(crate) name: TaskName,
-    /// As it was launched.
+    /// The launch description.
     pub(crate) row: TaskRow,
-    /// Where it stands.
+    /// The current state and pending statuses.
     pub(crate) status: StatusRow,
 }
 
@@ -83,7 +83,7 @@ impl From<&CompletedTask> for TaskView {
 }
 
 impl ExecutorView {
-    /// Whether it runs this task, or ran it.
+    /// Returns whether this executor runs or ran the task.
     pub(crate) fn is_of(&self, task: &TaskView) -> bool {
         self.name.framework_id == task.name.framework_id
             && self.name.executor_id == task.row.executor_id
@@ -91,7 +91,7 @@ impl ExecutorView {
 }
 
 impl View {
-    /// What tasks and executors use; a shared volume once.
+    /// Returns the resources used by tasks and executors. A shared volume counts once.
     pub(crate) fn used(&self) -> Resources {
         let tasks = self.tasks.iter().filter(|task| !task.status.state.is_terminal());
         let tasks = tasks.flat_map(|task| &task.row.info.resources);

@@ -1,5 +1,5 @@
-//! Whether each volume is still where it was made, looked for from time to time: a disk may be
-//! unmounted, a directory moved, while the agent runs. Changes nothing. Next: `notes.rs`.
+//! Periodically checks that each volume's directory is still in place: a disk may be unmounted or a
+//! directory moved while the agent runs.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{self as thread_channel, RecvTimeoutError};
@@ -14,26 +14,26 @@ use super::handle::Input;
 use crate::core::event::{Event, Look, VolumeKey, VolumeRecord};
 use crate::storage::volumes::Volumes;
 
-/// From one look to the next.
+/// Time between checks.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// A volume, and what it is known by.
+/// A volume with its checkpoint record.
 pub(crate) type Made = (Resource, VolumeRecord);
 
-/// Says which volumes there are.
+/// A handle to the monitor thread.
 #[derive(Debug)]
 pub(crate) struct Lookout(thread_channel::Sender<Vec<Made>>);
 
 impl Lookout {
-    /// These from now on.
+    /// Replaces the list of volumes to check.
     pub(crate) fn set(&self, made: Vec<Made>) {
         if self.0.send(made).is_err() {
-            debug!("volumes are not looked for any more");
+            debug!("the volume monitor has stopped");
         }
     }
 }
 
-/// Starts to look. Ends by itself when nobody says any more which volumes there are.
+/// Starts the monitor thread, which exits when the handle is dropped.
 pub(super) fn start(volumes: Volumes, inputs: mpsc::Sender<Input>) -> std::io::Result<Lookout> {
     let (wanted_tx, wanted) = thread_channel::channel();
     super::spawn("agent-lookout", move || {
@@ -57,17 +57,17 @@ pub(super) fn start(volumes: Volumes, inputs: mpsc::Sender<Input>) -> std::io::R
     Ok(Lookout(wanted_tx))
 }
 
-/// What there is of one volume.
+/// Checks one volume.
 pub(crate) fn look(volumes: &Volumes, (volume, record): &Made) -> Option<Look> {
     let wrong = volumes.look(volume, record).err();
     Some(Look { key: VolumeKey::of(volume)?, record: *record, wrong })
 }
 
-/// Volumes that are not there, with the reason.
+/// Unavailable volumes with the reason.
 pub(super) type Missing = BTreeMap<VolumeKey, String>;
 
-/// Says what has changed by a look. The core has judged it by then: a directory that is missing
-/// because its volume was just being destroyed is nothing to look at.
+/// Logs changes in availability. It takes the core's state, not the raw check, so that a volume
+/// which was just being destroyed raises no error.
 pub(super) fn tell(before: &Missing, now: &Missing) {
     for (volume, reason) in now.iter().filter(|(volume, _)| !before.contains_key(*volume)) {
         error!(%volume, reason, "the volume is unavailable");

@@ -1,5 +1,4 @@
-//! Who asks, and what of the agent they may see (spec §9). Must not know how an answer is written.
-//! Next: `http/files.rs`.
+//! Authenticates HTTP clients and filters the agent's state by their ACLs. See `docs/security.md`.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ use super::{Server, plain, render};
 use crate::core::tasks::row::{ExecutorKind, FrameworkRow};
 use crate::driver::{ExecutorView, TaskView, View};
 
-/// Whose credentials an endpoint asks for; none for open ones. Executors show a token instead.
+/// Returns the realm of an endpoint, or `None` if it needs no credentials. Executors use tokens.
 fn realm(path: &str) -> Option<Realm> {
     match path {
         "/health" | "/version" | "/api/v1/executor" => None,
@@ -24,7 +23,7 @@ fn realm(path: &str) -> Option<Realm> {
     }
 }
 
-/// Who asks, where that is asked for.
+/// Returns the client's principal, if the endpoint's realm requires one.
 pub(super) async fn authenticate(
     server: &Server,
     path: &str,
@@ -39,7 +38,7 @@ pub(super) async fn authenticate(
     })
 }
 
-/// Whether the endpoint may be read at all.
+/// Returns whether the viewer may access the endpoint at all.
 pub(super) fn may_read(path: &str, viewer: &Viewer<'_>) -> bool {
     match path {
         "/flags" => viewer.sees_flags(),
@@ -51,12 +50,12 @@ pub(super) fn may_read(path: &str, viewer: &Viewer<'_>) -> bool {
     }
 }
 
-/// The answer to what somebody may not do.
+/// Returns a 403 response. `what` completes the sentence "Not authorized to …".
 pub(super) fn forbidden(what: &str) -> Response {
-    plain(StatusCode::FORBIDDEN, format!("{what} not for everybody"))
+    plain(StatusCode::FORBIDDEN, format!("Not authorized to {what}"))
 }
 
-/// The agent as its reader may see it. What it has in total stays whole.
+/// Removes from the view what the viewer may not see. The resource total is not filtered.
 pub(super) fn seen(mut view: View, viewer: &Viewer<'_>) -> View {
     if viewer.is_unlimited() {
         return view;
@@ -88,17 +87,17 @@ pub(super) fn seen(mut view: View, viewer: &Viewer<'_>) -> View {
     view
 }
 
-/// As whom things run here.
+/// The Unix users of frameworks and executors, which are the objects of ACLs.
 pub(super) struct Users {
     frameworks: BTreeMap<FrameworkId, String>,
-    /// Of commands, by the executor that stands for each.
+    /// The users of command tasks, by their implicit executor.
     commands: BTreeMap<ExecutorName, String>,
-    /// Of executors that their frameworks gave.
+    /// The users of executors that frameworks defined.
     executors: BTreeMap<ExecutorName, String>,
 }
 
 impl Users {
-    /// Those of everything that is there, and of what ended lately.
+    /// Collects the users of all live and recently completed frameworks and executors.
     pub(super) fn of(view: &View) -> Self {
         let framework = |(id, row): (&FrameworkId, &FrameworkRow)| {
             (id.clone(), render::framework_info(id, row).user)
@@ -123,12 +122,12 @@ impl Users {
         }
     }
 
-    /// The user of a framework; none of one that is over.
+    /// Returns a framework's user, or `None` if the framework has completed.
     fn framework(&self, id: &FrameworkId) -> Option<&str> {
         self.frameworks.get(id).map(String::as_str)
     }
 
-    /// The user of an executor: who was named for it, or else its framework's.
+    /// Returns an executor's own user, or else its framework's.
     pub(super) fn executor(&self, executor: &ExecutorView) -> Option<&str> {
         let named = match executor.row.kind {
             ExecutorKind::Command => self.commands.get(&executor.name),
@@ -138,7 +137,7 @@ impl Users {
     }
 }
 
-/// Whom a task says that it runs as.
+/// Returns the user that a task specifies.
 fn user(task: &TaskView) -> Option<String> {
     let v1::TaskInfo { command, executor, .. } = render::stored(&task.row.info.wire);
     command.and_then(|command| command.user).or_else(|| executor?.command?.user)

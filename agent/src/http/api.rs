@@ -1,5 +1,5 @@
-//! The agent's `POST /api/v1` (spec §5.6): checks of the request, and the calls that read.
-//! Paths and methods are in `http.rs`.
+//! Validates calls to the agent's `POST /api/v1` and serves the read-only ones. See
+//! `docs/reference/operator-api.md`.
 
 use axum::body::Bytes;
 use axum::http::header::CONTENT_TYPE;
@@ -25,7 +25,7 @@ use crate::core::event::{Ended, Identity};
 use crate::driver::View;
 use crate::metrics;
 
-/// Answers one call, whose method is checked already.
+/// Handles one call. The HTTP method is already checked.
 pub(super) async fn call(
     Parts { headers, uri, .. }: &Parts,
     body: &Bytes,
@@ -50,9 +50,9 @@ pub(super) async fn call(
         };
     }
     if kind == Type::GetFlags && !viewer.sees_flags() {
-        return access::forbidden("The flags are");
+        return access::forbidden("view the flags");
     }
-    // Numbers count everything.
+    // Metrics are aggregates and are not filtered.
     let view = if kind == Type::GetMetrics { view } else { access::seen(view, viewer) };
     match answer(kind, &view, server) {
         Some(response) => encode(&response, media),
@@ -66,7 +66,7 @@ pub(super) fn bad(text: impl Into<String>) -> Answer {
     plain(StatusCode::BAD_REQUEST, text)
 }
 
-/// The message of a request.
+/// Decodes a JSON or protobuf request body.
 pub(super) fn decode<M: prost::Message + prost::Name + Default>(
     headers: &HeaderMap,
     body: &Bytes,
@@ -89,7 +89,7 @@ pub(super) fn decode<M: prost::Message + prost::Name + Default>(
     Err(Box::new(refusal))
 }
 
-/// What a client hears that takes neither form of an answer.
+/// Returns the 406 response for a client that accepts neither JSON nor protobuf.
 pub(super) fn not_acceptable() -> Answer {
     let text = "Expecting 'Accept' to allow application/json or application/x-protobuf";
     plain(StatusCode::NOT_ACCEPTABLE, text)
@@ -118,7 +118,7 @@ fn flags(server: &Server) -> Vec<v1::Flag> {
     server.flags.iter().map(flag).collect()
 }
 
-/// The answer to a call; none for those that are not supported.
+/// Builds the response to a call, or `None` if the call is not supported.
 fn answer(kind: Type, view: &View, server: &Server) -> Option<Response> {
     let of = |kind: response::Type| Response { r#type: Some(kind.into()), ..Response::default() };
     let response = match kind {
@@ -185,7 +185,7 @@ fn answer(kind: Type, view: &View, server: &Server) -> Option<Response> {
     Some(response)
 }
 
-/// Operations taken in and not carried out, and those whose outcome no master has acknowledged.
+/// Returns the pending operations and those whose outcome no master has acknowledged.
 fn operations(view: &View) -> Vec<v1::Operation> {
     let is_shown = |operation: &Operation| !matches!(operation, Operation::Launch(_));
     let pending = view
@@ -234,8 +234,8 @@ fn operation(
     }
 }
 
-/// The same as on every master: FNV-1a (128 bits) of agent and operation, in the form of a UUID
-/// of version 8.
+/// Derives an operation's UUID as the masters do: the 128-bit FNV-1a hash of agent id and operation
+/// id, formatted as a version 8 UUID.
 fn uuid(view: &View, id: &OperationId) -> [u8; 16] {
     const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
@@ -248,7 +248,7 @@ fn uuid(view: &View, id: &OperationId) -> [u8; 16] {
     uuid
 }
 
-/// What the agent says of itself.
+/// Builds the agent's `AgentInfo`.
 pub(crate) fn agent_info(identity: &Identity, agent_id: Option<&AgentId>) -> v1::AgentInfo {
     let info = &identity.info;
     let id = agent_id.map(|id| v1::AgentId { value: id.to_string() });

@@ -1,5 +1,5 @@
-//! `/containers` and `/monitor/statistics` (spec §6.3): what runs here, and what it takes, as
-//! `/proc` tells it at that moment. Next: `files.rs`.
+//! Serves `/containers` and `/monitor/statistics`: the running executors and their current resource
+//! usage from `/proc`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -33,7 +33,7 @@ pub(super) fn containers(view: &View) -> Value {
     shown.collect()
 }
 
-/// `/monitor/statistics`: what every executor takes.
+/// `/monitor/statistics`: the resource usage of every executor.
 pub(super) fn statistics(view: &View) -> Value {
     let taken = by_session();
     view.executors.iter().map(|executor| entry(view, executor, &taken)).collect()
@@ -72,13 +72,13 @@ fn of_executor(view: &View, executor: &ExecutorView, taken: &BTreeMap<u32, Taken
     });
     let volumes: Vec<Value> = used.volumes().filter_map(|it| volume(view, it)).collect();
     if !volumes.is_empty() {
-        // Monitors add up what stands here, and a list is no number.
+        // Omitted when empty: monitoring tools sum the values of this object and fail on a list.
         statistics["disk_statistics"] = json!(volumes);
     }
     statistics
 }
 
-/// A volume as far as it was measured.
+/// Renders a volume's disk usage, if it has been measured.
 fn volume(view: &View, volume: &Resource) -> Option<Value> {
     let persistence = volume.disk.as_ref()?.persistence.as_ref()?;
     let used = view.disk.get(&VolumeKey::of(volume)?)?;
@@ -94,7 +94,7 @@ fn seconds(duration: Duration) -> f64 {
     duration.as_secs_f64()
 }
 
-/// What the processes of each session take: an executor and everything that it starts is one.
+/// Sums resource usage by session. An executor and its descendants share one session.
 fn by_session() -> BTreeMap<u32, Taken> {
     let mut sessions: BTreeMap<u32, Taken> = BTreeMap::new();
     for pid in process::processes() {

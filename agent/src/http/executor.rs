@@ -1,5 +1,5 @@
-//! The executor API, `POST /api/v1/executor` (spec §5.7): checks of the request in their order,
-//! and the stream of events. Paths and methods are in `http.rs`; decides nothing.
+//! The executor API, `POST /api/v1/executor`: validates calls in Mesos' order, forwards them to the
+//! driver, and streams events.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -30,10 +30,10 @@ use crate::driver::{ExecutorRefusal, Handle, Subscription};
 use crate::exec::runner::token::{Claims, Tokens};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
-/// Largest `data` of a status (architecture §4).
+/// Maximum size of a status's `data`.
 const DATA_BYTES_MAX: usize = 64 << 10;
 
-/// Answers one call, whose method is checked already.
+/// Handles one call. The HTTP method is already checked.
 pub(super) async fn call(
     headers: &HeaderMap,
     body: &Bytes,
@@ -97,7 +97,8 @@ pub(super) async fn call(
             let event = TaskEvent::Spoke(executor.clone(), data);
             accepted_or_not(driver.call(executor, event).await)
         }
-        // It only keeps the connection; an event that changes nothing asks whether it may.
+        // A heartbeat only keeps the connection alive. The empty event checks that the executor is
+        // subscribed.
         Type::Heartbeat => {
             let event = TaskEvent::Heard(executor.clone(), Vec::new());
             accepted_or_not(driver.call(executor, event).await)
@@ -136,7 +137,7 @@ fn refused(refusal: ExecutorRefusal) -> Response {
             plain(StatusCode::FORBIDDEN, "Executor is not subscribed")
         }
         ExecutorRefusal::Ending => {
-            let text = "The agent is about to end";
+            let text = "The agent is shutting down";
             (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "1")], text).into_response()
         }
     }
@@ -176,8 +177,7 @@ fn update_of(wire: v1::TaskStatus) -> Result<TaskStatus, String> {
     Ok(TaskStatus { source: StatusSource::Executor, ..status })
 }
 
-/// The stream of an executor: one record is one chunk, which some clients need
-/// (`docs/compatibility.md`).
+/// Streams events with one record per chunk, which some clients require (`docs/compatibility.md`).
 fn stream(events: mpsc::Receiver<Event>, media: Media) -> Response {
     let mut heartbeats = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,5 +1,4 @@
-//! The files that an agent shows: the sandboxes of its executors, with the volumes that they use,
-//! and its own log (spec §6.3). Next: `http/process.rs`.
+//! Serves the executors' sandboxes, the volumes that they use, and the agent's log.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +13,7 @@ use super::access::Users;
 use super::{Server, api, json_answer, plain, ready, recovering};
 use crate::driver::{ExecutorView, View};
 
-/// Under which name Mesos' clients look for the log.
+/// The virtual path of the log in Mesos.
 const LOG: &str = "/slave/log";
 
 /// `/files/*`.
@@ -37,7 +36,7 @@ pub(super) async fn answer(
     }
 }
 
-/// Everything that is shown now, and whether it is for this reader.
+/// Lists the served paths, each with whether this viewer may access it.
 pub(super) fn shown(view: &View, server: &Server, viewer: &Viewer<'_>) -> Files {
     let is_permitted = viewer.reads_log();
     let log = server.log_file.clone();
@@ -48,7 +47,7 @@ pub(super) fn shown(view: &View, server: &Server, viewer: &Viewer<'_>) -> Files 
     let ended = view.completed_executors.iter().map(|executor| (executor, Vec::new()));
     let live = view.executors.iter();
     let live = live.map(|executor| (executor, volumes(view, executor, &server.work_dir)));
-    // Of several runs the last one has the name.
+    // If an executor has several runs, the latest one gets the alias.
     for (executor, linked) in ended.chain(live) {
         let ExecutorView { name, directory, .. } = executor;
         let alias =
@@ -62,8 +61,8 @@ pub(super) fn shown(view: &View, server: &Server, viewer: &Viewer<'_>) -> Files 
     Files { shown }
 }
 
-/// Where the volumes lie that its tasks use: a task may put links to others into its sandbox. When
-/// it is over a volume may be somebody else's.
+/// Returns the paths of the volumes that the executor currently uses. Only links to these are
+/// followed: a task can create other links, and an ended task's volume may have a new owner.
 fn volumes(view: &View, executor: &ExecutorView, work_dir: &Path) -> Vec<PathBuf> {
     let tasks = view.tasks.iter().filter(|task| executor.is_of(task));
     let tasks = tasks.filter(|task| !task.status.state.is_terminal());
@@ -73,7 +72,7 @@ fn volumes(view: &View, executor: &ExecutorView, work_dir: &Path) -> Vec<PathBuf
     used.filter_map(|resource| volume_path(work_dir, resource)).map(PathBuf::from).collect()
 }
 
-/// Looks at files where it may take a while.
+/// Runs a file operation on a blocking thread and maps its error to a response.
 pub(super) async fn on_disk<T: Send + 'static>(
     look: impl FnOnce() -> Result<T, FileError> + Send + 'static,
 ) -> Result<T, Box<Response>> {

@@ -1,5 +1,4 @@
-//! The part of the agent's `/state` that is about frameworks, executors and tasks (spec §6.3),
-//! and what volumes hold. Pure. Next: `http/state.rs`.
+//! Renders the frameworks, executors, tasks and volume usage in the agent's `/state`.
 
 use prost::{Message, Name};
 use serde_json::{Value, json};
@@ -13,17 +12,17 @@ use super::state::summary;
 use crate::core::tasks::row::{ExecutorKind, FrameworkRow};
 use crate::driver::{ExecutorView, TaskView, View};
 
-/// A message as everybody's readers see it.
+/// Converts a protobuf message to its Mesos JSON form.
 pub(super) fn shown<M: Message + Name>(message: &M) -> Value {
     serde_json::from_slice(&wire_json::encode(message)).unwrap_or_default()
 }
 
-/// Frameworks with something here.
+/// Renders the frameworks that have a task or executor on this agent.
 pub(super) fn frameworks(view: &View) -> Value {
     view.frameworks.iter().map(|(id, row)| framework(view, id, row)).collect()
 }
 
-/// Frameworks of which only ended tasks are remembered.
+/// Renders the frameworks that have only completed executors.
 pub(super) fn completed_frameworks(view: &View) -> Value {
     let ended = view.completed_executors.iter().map(|executor| &executor.name.framework_id);
     let mut ids: Vec<&FrameworkId> = ended.filter(|id| !view.frameworks.contains_key(id)).collect();
@@ -145,7 +144,7 @@ fn task_value(view: &View, found: &TaskView) -> Value {
     shown
 }
 
-/// What each volume holds, as far as it was measured.
+/// Renders the latest measured usage of each volume.
 pub(super) fn volumes(view: &View) -> Value {
     let volumes = view.disk.iter().map(|(key, used)| {
         json!({

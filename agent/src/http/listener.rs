@@ -1,5 +1,4 @@
-//! The agent's port: connections from their handshake to their end, and how long they may take.
-//! Must not know what is answered. Next: `access.rs`.
+//! Accepts connections on the agent's port, with TLS, client timeouts and graceful shutdown.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -22,23 +21,23 @@ use tracing::{debug, warn};
 
 use super::{Server, answer, route};
 
-/// Time for open requests after the order to stop.
+/// Time for open requests to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// Rest after a failed accept, such as for want of file descriptors.
+/// Delay after a failed accept, for example when file descriptors run out.
 const ACCEPT_REST: Duration = Duration::from_millis(50);
-/// The first bytes of a connection that are looked at: room for the longest path of executors.
+/// Number of bytes peeked to classify a connection; enough for the longest executor API path.
 const OPENING_BYTES: usize = 48;
 
-/// Who is at the other end.
+/// The kind of client on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Client {
-    /// It calls only now and then, and takes the end of its connection for the end of its agent.
+    /// A local executor. It calls rarely and treats a closed connection as an agent failure, so it
+    /// gets no idle timeout.
     Executor,
     Other,
 }
 
-/// Serves until `stop` turns true, then lets open requests end for a moment. With TLS where there
-/// is any.
+/// Serves HTTP, or HTTPS if `tls` is set, until `stop` becomes true. Then drains open requests.
 pub(crate) async fn serve(
     listener: TcpListener,
     tls: Option<Tls>,
@@ -75,19 +74,19 @@ pub(crate) async fn serve(
     }
     drop(listener);
     if timeout(DRAIN_TIMEOUT, graceful.shutdown()).await.is_err() {
-        debug!("connections were still open");
+        debug!("drain timed out; closing open connections");
     }
     connections.shutdown().await;
 }
 
-/// A connection on which something was said in time.
+/// Completes the handshake and classifies the client. Returns `None` if it sends nothing in time.
 async fn open(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>) -> Option<(Stream, Client)> {
     if let Err(error) = stream.set_nodelay(true) {
         debug!(%error, "connection without TCP_NODELAY");
     }
     let is_local = peer.ip().is_loopback() || stream.local_addr().ok()?.ip() == peer.ip();
     if !is_local && let Err(error) = keepalive::watch(&stream) {
-        debug!(%error, "nobody watches this connection");
+        debug!(%error, "cannot enable TCP keepalive");
     }
     let mut stream = match tls {
         None => Stream::from(stream),
@@ -99,7 +98,7 @@ async fn open(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>) -> Option<(
 }
 
 impl Client {
-    /// One on this machine, by its first bytes.
+    /// Classifies a local client by its first bytes.
     fn of(opening: &[u8]) -> Self {
         let path = opening.split(|byte| b" ?".contains(byte)).nth(1);
         match path.and_then(|path| str::from_utf8(path).ok()).map(route) {
@@ -145,8 +144,8 @@ mod tests {
 
     use super::*;
 
-    /// What a client has heard that says this and no more; none while it is still connected
-    /// after an hour. The clock of these tests jumps.
+    /// Sends `request` and returns the response once the server closes the connection, or `None` if
+    /// it is still open after an hour of paused time.
     async fn heard(said: &str) -> Option<String> {
         let (mut near, far) = tokio::io::duplex(1 << 16);
         near.write_all(said.as_bytes()).await.unwrap();

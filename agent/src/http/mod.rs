@@ -1,7 +1,17 @@
-//! The agent's HTTP server: paths, prefixes, methods. What the answers hold is in
-//! `http/state.rs`, `http/api.rs`, `http/executor.rs`, `http/containers.rs` and `http/files.rs`,
-//! for whom in `http/access.rs`, and its connections in `http/listener.rs`. Answers 503 until the
-//! agent has recovered; holds no decision.
+//! The agent's HTTP server. This file routes each request after authenticating and authorizing it.
+//! Endpoints read a snapshot of the agent (`View`), and those that need one return 503 until
+//! recovery has finished.
+//!
+//! - `listener.rs`: connections, TLS and timeouts
+//! - `access.rs`: authentication and ACL filtering
+//! - `api.rs`, `render.rs`, `process.rs`: the v1 agent API
+//! - `executor.rs`: the executor API
+//! - `state.rs`, `frameworks.rs`: `/state`
+//! - `containers.rs`: `/containers` and `/monitor/statistics`
+//! - `files.rs`: `/files/*`
+//! - `version.rs`: `/version`
+//!
+//! Request bodies are limited to 8 MiB. Unsupported v1 calls return 501.
 
 mod access;
 mod api;
@@ -40,32 +50,32 @@ use crate::driver::{Handle, State, View};
 use crate::metrics;
 use crate::startup::progress::Progress;
 
-/// Largest body of a request.
+/// Maximum size of a request body.
 const BODY_BYTES_MAX: usize = 8 << 20;
-/// Both spellings of the name of the agent's process in Mesos.
+/// The libprocess name of a Mesos agent, plain and percent-encoded.
 const PREFIXES: [&str; 2] = ["/slave(1)", "/slave%281%29"];
 
 /// Media type of `/metrics`.
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// What the server knows.
+/// The state shared by all requests.
 #[derive(Debug)]
 pub(crate) struct Server {
-    /// The agent; none until it has read its checkpoint.
+    /// The driver; `None` until the checkpoint has been read.
     pub(crate) driver: watch::Receiver<Option<Handle>>,
     /// Flags with their values.
     pub(crate) flags: std::collections::BTreeMap<String, String>,
-    /// Who may do what.
+    /// Authentication and authorization.
     pub(crate) access: Access,
-    /// How far the start is.
+    /// The progress of recovery.
     pub(crate) progress: Arc<Progress>,
-    /// When the process started.
+    /// The start time of the process.
     pub(crate) started_at: SystemTime,
-    /// Where sandboxes and volumes are.
+    /// The work directory, which holds sandboxes and volumes.
     pub(crate) work_dir: PathBuf,
-    /// Where the log of this program is to be read.
+    /// The log file served as `/slave/log`.
     pub(crate) log_file: Option<PathBuf>,
-    /// How much is logged.
+    /// The log level, adjustable at run time.
     pub(crate) verbosity: Verbosity,
 }
 
@@ -84,7 +94,7 @@ async fn answer(server: &Server, request: Request) -> Response {
     };
     let viewer = Viewer::new(&server.access.authorizer, principal.as_ref());
     if !access::may_read(path, &viewer) {
-        return access::forbidden("This is");
+        return access::forbidden("access this endpoint");
     }
     let body = match timeout(BODY_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
         Ok(Ok(body)) => body,
@@ -94,7 +104,7 @@ async fn answer(server: &Server, request: Request) -> Response {
     let response = match path {
         "/health" => match is_ready(server) {
             true => StatusCode::OK.into_response(),
-            // It lives; a start that hangs says where.
+            // Still 200, because the process is alive. The body shows where a slow recovery is.
             false => plain(StatusCode::OK, server.progress.to_string()),
         },
         "/version" => json_answer(&version::version()),
@@ -122,7 +132,7 @@ async fn answer(server: &Server, request: Request) -> Response {
         "/files/debug" => files::answer(server, Endpoint::Debug, &parts.uri, &viewer).await,
         "/files/read" => files::answer(server, Endpoint::Read, &parts.uri, &viewer).await,
         "/files/download" => files::answer(server, Endpoint::Download, &parts.uri, &viewer).await,
-        // Not wrapped for `jsonp`: a stream has no end.
+        // Return without `jsonp` wrapping, which would buffer the endless stream.
         "/api/v1/executor" => return v1_executor(server, &parts, &body).await,
         "/api/v1" => v1(server, &parts, &body, &viewer).await,
         _ => StatusCode::NOT_FOUND.into_response(),
@@ -130,7 +140,7 @@ async fn answer(server: &Server, request: Request) -> Response {
     jsonp(parts.uri.query(), response).await
 }
 
-/// No metric takes time, so that `timeout` is only checked.
+/// Serves `/metrics/snapshot`. All metrics are instant, so `timeout` is only validated.
 async fn metrics_snapshot(server: &Server, query: Option<&str>) -> Response {
     let query = edge::form::parse(query.unwrap_or_default()).unwrap_or_default();
     if let Some(timeout) = query.get("timeout")
@@ -142,7 +152,7 @@ async fn metrics_snapshot(server: &Server, query: Option<&str>) -> Response {
     json_answer(&Value::Object(metrics::snapshot(server.uptime(), &server.progress, view.as_ref())))
 }
 
-/// What runs here, looked up where it may take a while.
+/// Renders container statistics on a blocking thread, because it scans `/proc`.
 async fn of_containers(view: View, look: fn(&View) -> Value) -> Response {
     match tokio::task::spawn_blocking(move || look(&view)).await {
         Ok(found) => json_answer(&found),
@@ -184,8 +194,8 @@ async fn v1(
     api::call(parts, body, view, server, viewer).await
 }
 
-/// The longest known path that the request's path begins with, as libprocess routes: in whole
-/// segments, with or without the name of the process.
+/// Returns the longest known path that is a prefix of `path` in whole segments, as libprocess
+/// routes. The process name is optional.
 fn route(path: &str) -> &'static str {
     const KNOWN: [&str; 15] = [
         "/api/v1/executor",
@@ -221,7 +231,7 @@ fn is_ready(server: &Server) -> bool {
     recovered(server).is_some()
 }
 
-/// The agent, once it has recovered.
+/// Returns the driver once recovery has finished.
 fn recovered(server: &Server) -> Option<Handle> {
     let driver = server.driver.borrow().clone()?;
     let is_recovering = *driver.state().borrow() == State::Recovering;
@@ -241,7 +251,7 @@ fn json_answer(value: &Value) -> Response {
     ([(CONTENT_TYPE, "application/json")], value.to_string()).into_response()
 }
 
-/// Wraps a JSON answer for `?jsonp=fn`, as Mesos does.
+/// Wraps a JSON response for `?jsonp=fn`, as Mesos does.
 async fn jsonp(query: Option<&str>, response: Response) -> Response {
     let name = query.and_then(|q| q.split('&').find_map(|pair| pair.strip_prefix("jsonp=")));
     let is_json = response.headers().get(CONTENT_TYPE).is_some_and(|t| t == "application/json");
@@ -257,7 +267,7 @@ async fn jsonp(query: Option<&str>, response: Response) -> Response {
     ([(CONTENT_TYPE, "text/javascript")], format!("{name}({body});")).into_response()
 }
 
-/// The server without sockets, for the tests of the agent as a whole.
+/// Calls the server without sockets, for whole-agent tests.
 #[cfg(test)]
 pub(crate) mod testing {
     use axum::body::Body;

@@ -1,4 +1,4 @@
-//! Calls about files and about how much is logged (spec §5.6). Next: `http/containers.rs`.
+//! Handles the v1 calls for files and the log level, and `/logging/toggle`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::files::{on_disk, shown};
 use super::{Server, access, plain};
 use crate::driver::View;
 
-/// The answer to a call; none where it has no body.
+/// Handles a call. Returns `None` if the response has no body.
 pub(super) async fn call(
     (kind, call): (Type, Call),
     query: Option<&str>,
@@ -57,7 +57,7 @@ pub(super) async fn call(
     }
 }
 
-/// `/logging/toggle`: tells how much is logged, or raises it for a time.
+/// `/logging/toggle`: returns the log level, or raises it temporarily.
 pub(super) fn toggle(server: &Server, query: Option<&str>, viewer: &Viewer<'_>) -> Answer {
     let answer = parse(query).and_then(|query| match Raise::asked(&query).map_err(bad)? {
         None => Ok(plain(StatusCode::OK, format!("{}\n", server.verbosity.level()))),
@@ -73,7 +73,7 @@ fn raise(
     viewer: &Viewer<'_>,
 ) -> Result<(), Box<Answer>> {
     if !viewer.sets_log_level() {
-        return Err(Box::new(access::forbidden("To set this is")));
+        return Err(Box::new(access::forbidden("set the log level")));
     }
     if !form::is_dry_run(query).map_err(bad)? {
         server.verbosity.raise(asked, viewer.principal());

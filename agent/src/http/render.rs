@@ -1,5 +1,4 @@
-//! Tasks, executors and frameworks as messages of the agent's API (spec §5.6). Pure. Next:
-//! `http/frameworks.rs`.
+//! Renders tasks, executors and frameworks as messages of the v1 agent API.
 
 use prost::Message as _;
 
@@ -15,7 +14,7 @@ use resources::types::raw_message::Opaque;
 use crate::core::tasks::row::{ExecutorKind, FrameworkRow};
 use crate::driver::{ExecutorView, TaskView, View};
 
-/// A message that was stored as it came. One that cannot be read was refused before it came.
+/// Decodes a stored message. Undecodable messages were rejected before they were stored.
 pub(super) fn stored<T: prost::Message + Default>(bytes: &Opaque) -> T {
     T::decode(bytes.as_bytes()).unwrap_or_default()
 }
@@ -26,7 +25,7 @@ fn allocated(resources: &[Resource], role: &resources::types::role::Role) -> Vec
     list_to_wire(&allocated, Format::Post)
 }
 
-/// A task as everybody's readers know it.
+/// Builds the `Task` message of a task.
 pub(super) fn task(task: &TaskView, view: &View) -> v1::Task {
     let TaskView { name, row, status } = task;
     let wire: v1::TaskInfo = stored(&row.info.wire);
@@ -55,7 +54,7 @@ pub(super) fn task(task: &TaskView, view: &View) -> v1::Task {
     }
 }
 
-/// `GET_TASKS`: by how far they are.
+/// `GET_TASKS`: the tasks, grouped by lifecycle stage.
 pub(super) fn tasks(view: &View) -> response::GetTasks {
     let mut tasks = response::GetTasks::default();
     for found in &view.tasks {
@@ -76,7 +75,7 @@ pub(super) fn tasks(view: &View) -> response::GetTasks {
     tasks
 }
 
-/// What a command's executor would say of itself.
+/// Builds an executor's `ExecutorInfo`, synthesizing one for a command executor.
 pub(super) fn executor_info(executor: &ExecutorView) -> v1::ExecutorInfo {
     let ExecutorView { name, row, .. } = executor;
     let info = row.info.as_ref();
@@ -121,7 +120,7 @@ pub(super) fn frameworks(view: &View) -> response::GetFrameworks {
     }
 }
 
-/// The container of an executor, as the last word on one of its tasks describes it.
+/// Returns an executor's container status from the latest status of one of its tasks.
 pub(super) fn container_status(
     view: &View,
     executor: &ExecutorView,

@@ -1,5 +1,4 @@
-//! The agent's `/state` (spec §6.3) from a picture of the agent. Pure; paths and methods are in
-//! `http.rs`.
+//! Renders the agent's `/state` from a snapshot.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,7 +15,7 @@ use super::{Server, access, frameworks};
 use crate::core::event::Unavailable;
 use crate::driver::View;
 
-/// What agents of Mesos 1.11 announce; every one is obeyed here or has no effect yet.
+/// The capabilities of a Mesos 1.11 agent. Each is either implemented or has no effect here.
 const CAPABILITIES: [&str; 8] = [
     "MULTI_ROLE",
     "HIERARCHICAL_ROLE",
@@ -28,8 +27,8 @@ const CAPABILITIES: [&str; 8] = [
     "TASK_RESOURCE_LIMITS",
 ];
 
-/// The whole answer. The sums over everything stay as they are for every reader; what is reserved
-/// for roles that the reader may not see is left out (spec §9.2).
+/// Renders the response. Overall totals are the same for every viewer; reservations of roles that
+/// the viewer may not see are omitted.
 pub(super) fn state(view: View, server: &Server, viewer: &Viewer<'_>) -> Value {
     let used = view.used();
     let view = &access::seen(view, viewer);
@@ -86,7 +85,7 @@ fn seconds(time: SystemTime) -> f64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
-/// `/slaves`-like summary: amounts by name, ranges and sets as text (spec §6.2).
+/// Summarizes resources as `/slaves` does: amounts by name, with ranges and sets as text.
 pub(super) fn summary(resources: &Resources) -> Value {
     let mut sums: BTreeMap<String, value::Value> = BTreeMap::new();
     for resource in resources.iter() {
@@ -123,7 +122,7 @@ fn form(resource: &Resource) -> Value {
     serde_json::to_value(form).expect("a form is plain JSON")
 }
 
-/// The volumes in endpoint form, each with what is wrong.
+/// Renders the unavailable volumes in endpoint format, each with its reason.
 fn unavailable(found: &[Unavailable]) -> Value {
     let volumes = found.iter().map(|Unavailable { volume, reason }| {
         let mut volume = form(volume);

@@ -1,5 +1,4 @@
-//! What this program says of itself: versions, and the moment of its build. Must not know any
-//! state. Next: `state.rs`.
+//! Reports the version and build time of this program.
 
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,8 +15,8 @@ static BUILT_AT: LazyLock<u64> = LazyLock::new(|| {
     at.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 });
 
-/// The level of Mesos that the agent speaks, the version of this program, and when it was built:
-/// the time of its file, so that no build has to depend on a clock.
+/// Returns the Mesos compatibility version, the Holdfast version and the build time. The build time
+/// is the executable's modification time, so that builds do not depend on a clock.
 pub(super) fn version_info() -> VersionInfo {
     VersionInfo {
         version: MESOS_VERSION.to_owned(),
@@ -29,7 +28,7 @@ pub(super) fn version_info() -> VersionInfo {
     }
 }
 
-/// The body of `/version`, which is the beginning of `/state` too.
+/// Returns the body of `/version`, whose fields `/state` includes too.
 pub(super) fn version() -> Value {
     let info = version_info();
     json!({

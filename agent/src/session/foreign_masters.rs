@@ -21,12 +21,12 @@ pub(super) struct ForeignMasters {
 }
 
 impl ForeignMasters {
-    /// The next attempt follows a redirect of `master`.
+    /// Records that the next attempt follows a redirect from `master`.
     pub(super) fn redirected_by(&mut self, master: &Address) {
         self.referrers.push(master.clone());
     }
 
-    /// An attempt at `target` ended. The result also counts for the masters that redirected to it.
+    /// Records the result of an attempt, also for the masters that redirected to `target`.
     pub(super) fn record(&mut self, target: &Address, is_foreign: bool, now: Instant) {
         for master in self.referrers.drain(..).chain([target.clone()]) {
             if is_foreign {
@@ -37,7 +37,7 @@ impl ForeignMasters {
         }
     }
 
-    /// Whether it is confirmed that all of `masters` belong to another cluster.
+    /// Returns whether all of `masters` are confirmed to belong to another cluster.
     pub(super) fn covers(&self, masters: &[Address]) -> bool {
         masters.iter().all(|master| {
             self.seen.get(master).is_some_and(|(first, last)| *last - *first >= CONFIRMATION_TIME)

@@ -1,9 +1,13 @@
-//! Keeps one stream to the leading master: finds it, registers, and looks again when the stream
-//! ends, a ping is late, or the core gives it up. Decides nothing about orders. Next: `http.rs`.
+//! Maintains one gRPC stream to the leading master. It searches again when the stream ends, pings
+//! stop, or the core closes it. The core learns of a stream only after a leader has accepted it, so
+//! a search builds no registrations.
 //!
-//! One WARN per outage that lasts, one INFO when it is over. Whom to ask and when is in
-//! `session/seeker.rs`, on which connection in `session/lines.rs`. The core hears of a stream
-//! only once a leading master has opened it, so that a search costs the agent no registration.
+//! - `leader_finder/`: which master to try next, and when
+//! - `foreign_masters.rs`: masters of another cluster
+//! - `pool.rs`: connections
+//!
+//! A lasting outage logs one warning, and its end one info line. Messages are limited to 16 MiB,
+//! and at most 1,024 wait to be sent.
 
 mod foreign_masters;
 mod leader_finder;
@@ -34,16 +38,16 @@ use crate::config::{Address, Config};
 use crate::core::event::Pause;
 use crate::driver::{Handle, Signal, Stream, StreamId};
 
-/// Messages to a master that may wait.
+/// Capacity of the queue of messages to the master.
 const OUTBOX_MAX: usize = 1_024;
-/// Largest message, both ways.
+/// Maximum message size in both directions.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// From the open stream to the master's answer to the registration.
+/// Time from opening the stream until the master must answer the registration.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pings that may be late before the agent looks for another master.
+/// Number of ping intervals without a ping after which the agent searches for another master.
 const SILENT_INTERVALS: u32 = 2;
 
-/// Why the agent may not go on.
+/// A reason why the agent must exit.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum Stop {
     /// No master will accept it as it is configured.
@@ -54,8 +58,8 @@ pub(crate) enum Stop {
     Duplicate(String),
 }
 
-/// Ends only when the agent must exit, with the reason, or when `stop` turns true. Pauses and the
-/// first master follow from `seed`.
+/// Runs sessions until `stop` becomes true or the agent must exit. `seed` determines the jitter and
+/// the first master to try.
 pub(crate) async fn run(
     config: &Config,
     lines: &Lines,
@@ -88,9 +92,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns when the agent stops, also when nobody is left to say so.
+/// Returns when a stop is requested or the sender is dropped.
 async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // An error means that the sender is gone, which is the end too.
     let _gone = stop.wait_for(|is_stopped| *is_stopped).await;
 }
 
@@ -117,14 +120,15 @@ impl Attempt<'_> {
             Err(end) => return end,
         };
         let end = self.hold(line.channel.clone(), patience, target, seeker).await;
-        // Who was turned away comes back to the same master.
+        // An agent that was asked to retry later returns to the same master, so keep the
+        // connection.
         if !matches!(end, End::TurnedAway(..)) {
             self.lines.give_up(target, &line).await;
         }
         end
     }
 
-    /// A session on a connection.
+    /// Opens a session on the connection and runs it until it ends.
     async fn hold(
         &self,
         channel: Channel,
@@ -154,8 +158,7 @@ impl Attempt<'_> {
         self.attend(incoming, signals_rx, target, seeker).await
     }
 
-    /// Passes messages on until the stream is lost. Every arm is cancel-safe: the stream and the
-    /// channel lose nothing when another arm is first.
+    /// Forwards messages until the stream is lost. All arms are cancel-safe.
     async fn attend(
         &self,
         mut incoming: Streaming<MasterEnvelope>,
@@ -167,7 +170,8 @@ impl Attempt<'_> {
         let mut silence_max = None;
         let deadline_after = |most: Option<_>| Instant::now() + most.unwrap_or(WELCOME_TIMEOUT);
         let mut deadline = deadline_after(silence_max);
-        // The stream ends right behind a refusal or a farewell, sooner than the core has heard it.
+        // The master closes the stream right after a rejection or `Unregistered`. Stop reading
+        // then, so that the core's signal decides the outcome and not the end of the stream.
         let mut has_said_all = false;
         let mut term = Term::default();
         loop {
@@ -191,7 +195,7 @@ impl Attempt<'_> {
                     Some(Signal::Close { reason, pause: Pause::Foreign }) => {
                         return End::Foreign(reason);
                     }
-                    None => return End::Lost("another session took its place".to_owned()),
+                    None => return End::Lost("replaced by another session".to_owned()),
                 },
                 envelope = incoming.next(), if !has_said_all => {
                     let envelope = match envelope {
@@ -222,18 +226,18 @@ impl Attempt<'_> {
     }
 }
 
-/// Whether a master ends the stream after it.
+/// Returns whether the master closes the stream after this message.
 const fn is_last(message: &MasterMessage) -> bool {
     matches!(message, MasterMessage::Refused { .. } | MasterMessage::Unregistered)
 }
 
-/// How long a master wants this agent to let others pass, should the session be lost.
+/// Returns how long the master asks this agent to wait before reconnecting after a lost session.
 fn turn(metadata: &MetadataMap) -> Duration {
     let told = metadata.get("holdfast-return-after-ms");
     Duration::from_millis(told.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0))
 }
 
-/// What a gRPC status says about the master.
+/// Classifies a gRPC status.
 fn ended(status: &Status) -> End {
     if let Some(reason) = status.source().and_then(tls::reason) {
         return End::Refused(reason);
@@ -255,12 +259,12 @@ fn ended(status: &Status) -> End {
     }
 }
 
-/// Why a stream ended, in words. What the library says of a line that broke is no help to anybody
-/// who does not know its inside.
+/// Describes why a stream ended. Transport errors are logged at debug level only, because their
+/// text does not help an operator.
 fn lost(status: &Status) -> String {
     if status.source().is_some() {
-        debug!(code = ?status.code(), message = status.message(), "the stream broke off");
-        return "the connection broke off".to_owned();
+        debug!(code = ?status.code(), message = status.message(), "stream transport error");
+        return "the connection was lost".to_owned();
     }
     match status.code() {
         Code::Unavailable => status.message().to_owned(),
@@ -268,7 +272,7 @@ fn lost(status: &Status) -> String {
     }
 }
 
-/// The cause that an operator can act on, such as "connection refused".
+/// Returns the root cause of an error, such as "connection refused".
 fn deepest(error: &(dyn std::error::Error + 'static)) -> String {
     let mut error = error;
     while let Some(source) = error.source() {

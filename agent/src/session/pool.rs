@@ -1,7 +1,5 @@
-//! Connections to masters. An agent has one of its own for each session; emulated agents may
-//! share some, because a process holds only so many sockets. A simulation has a network of its
-//! own. Must not know what is said on them.
-//! Next: `seeker.rs`.
+//! A pool of connections to masters. A real agent uses one connection per session. Emulated agents
+//! may share a pool to save sockets, and a simulation supplies its own network.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,11 +30,11 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Wire for T {}
 
 type Connecting = BoxFuture<'static, io::Result<Box<dyn Wire>>>;
 
-/// The open connections of one agent, or of some emulated ones.
+/// The open connections of one agent, or of several emulated agents.
 #[derive(Default)]
 pub struct Lines {
     open: Mutex<Open>,
-    /// Where connections are not the system's.
+    /// A custom connector for TLS or a simulated network.
     network: Option<Arc<dyn Fn(String) -> Connecting + Send + Sync>>,
 }
 
@@ -49,7 +47,7 @@ impl fmt::Debug for Lines {
 #[derive(Debug, Default)]
 struct Open {
     lines: BTreeMap<Address, Line>,
-    /// Connections made so far.
+    /// The number of connections opened so far.
     made: u64,
 }
 
@@ -61,12 +59,12 @@ pub(super) struct Line {
 }
 
 impl Lines {
-    /// Connections that `connect` makes, which gets `host:port`.
+    /// Creates a pool that opens connections with `connect`, which receives `host:port`.
     pub fn over(connect: impl Fn(String) -> Connecting + Send + Sync + 'static) -> Self {
         Self { open: Mutex::default(), network: Some(Arc::new(connect)) }
     }
 
-    /// Connections under an identity.
+    /// Creates a pool that uses TLS.
     pub(crate) fn secure(tls: Tls) -> Self {
         Self::over(move |address| {
             let tls = tls.clone();
@@ -79,9 +77,10 @@ impl Lines {
         })
     }
 
-    /// The open connection to a master, or a new one. Who shares it waits while it is made.
+    /// Returns the open connection to a master, or opens one. Other users of the pool wait
+    /// meanwhile.
     pub(super) async fn get(&self, target: &Address, patience: Patience) -> Result<Line, End> {
-        // The library's own limit holds for the socket alone, not for the name lookup before it.
+        // Tonic's connect timeout does not cover the DNS lookup, so an outer one is needed.
         let got = async {
             let mut open = self.open.lock().await;
             if let Some(line) = open.lines.get(target) {
@@ -93,11 +92,11 @@ impl Lines {
             open.lines.insert(target.clone(), line.clone());
             Ok(line)
         };
-        let late = || Err(End::Unreachable("no connection in time".to_owned()));
+        let late = || Err(End::Unreachable("connection timed out".to_owned()));
         timeout(patience.connect * 2, got).await.unwrap_or_else(|_| late())
     }
 
-    /// Nobody else begins on this one; it ends with the last session on it.
+    /// Removes a connection from the pool. It closes when its last session ends.
     pub(super) async fn give_up(&self, target: &Address, line: &Line) {
         let mut open = self.open.lock().await;
         if open.lines.get(target).is_some_and(|known| known.number == line.number) {

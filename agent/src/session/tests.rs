@@ -1,4 +1,4 @@
-//! Sessions over real sockets with masters that say what the test tells them to.
+//! Tests sessions over real sockets against mock masters.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -29,22 +29,22 @@ use crate::tests::harness;
 
 type Replies = mpsc::Sender<Result<MasterEnvelope, Status>>;
 
-/// What a master does with a new session.
+/// A mock master's response to a new session.
 #[derive(Clone)]
 enum Behaviour {
     Follow(Option<Address>),
     Deny,
     Lead(u64),
-    /// Takes the registration and ends the stream, so many times; leads then.
+    /// Receives the registration and drops the stream this many times, then leads.
     Drop(usize),
 }
 
 #[derive(Clone)]
 struct Master {
     behaviour: Arc<Mutex<Behaviour>>,
-    /// Every message of an agent, with the way back.
+    /// Each message from an agent, with the sender for replies.
     heard: mpsc::UnboundedSender<(AgentMessage, Replies)>,
-    /// Where sessions came from: each connection has a port of its own.
+    /// The peer addresses of all sessions; one per connection.
     peers: Arc<Mutex<BTreeSet<SocketAddr>>>,
 }
 
@@ -199,7 +199,7 @@ fn reserve(seq: u64) -> MasterMessage {
 async fn follows_the_leader_through_a_change() {
     let mut second = Running::start(Behaviour::Lead(1)).await;
     let mut first = Running::start(Behaviour::Follow(Some(second.address.clone()))).await;
-    // The agent knows one master only, which names the other.
+    // The agent knows only one master, which redirects to the other.
     let agent = Agent::start(vec![first.address.clone()]);
     let (registration, replies) = second.registration().await;
     assert_eq!(registration.agent_id, None);
@@ -209,7 +209,7 @@ async fn follows_the_leader_through_a_change() {
     replies.send(Ok(envelope_of(1, &MasterMessage::Ping))).await.unwrap();
     assert_eq!(second.next().await.0, AgentMessage::Pong);
 
-    // The leader dies without a word; the other one is elected.
+    // The leader crashes and the other master is elected.
     *first.behaviour.lock() = Behaviour::Lead(2);
     second.server.abort();
     replies.send(Err(Status::unavailable("gone"))).await.unwrap();
@@ -239,8 +239,8 @@ async fn wrong_secret_ends_the_agent() {
     agent.driver.stop().await;
 }
 
-/// Replies to the first ten registrations are lost: the agent asks again and again under the
-/// same name, and nothing of it is there twice.
+/// The replies to the first ten registrations are lost. The agent repeats an identical
+/// registration, so it is not admitted twice.
 #[tokio::test]
 async fn a10_lost_registrations_are_repeated() {
     let mut only = Running::start(Behaviour::Drop(10)).await;
@@ -257,8 +257,8 @@ async fn a10_lost_registrations_are_repeated() {
     assert_eq!(agent.end().await, Ok(()));
 }
 
-/// Followers go on naming a leader that is dead: each time it costs a refused connection, and
-/// the one that is elected is found.
+/// Followers keep redirecting to a dead leader. That costs one refused connection each time, and
+/// the new leader is still found.
 #[tokio::test]
 async fn hint_to_a_dead_leader_does_not_hold_up_the_search() {
     let dead = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -298,8 +298,7 @@ async fn orders_that_come_together_are_checkpointed_together() {
     assert_eq!(agent.end().await, Ok(()));
 }
 
-/// A process holds only so many sockets: emulated agents may share them, and do so again with
-/// the next leader.
+/// Emulated agents share one connection to save sockets, and all reconnect to the next leader.
 #[tokio::test]
 async fn emulated_agents_share_a_connection() {
     let mut first = Running::start(Behaviour::Lead(1)).await;

@@ -1,5 +1,4 @@
-//! Looks at the machine: what `--resources` does not name, and the boot. All of it happens once,
-//! at the start. Decides nothing else. Next: `disks.rs`.
+//! Detects the boot id and the resources that `--resources` omits, once at startup.
 
 use std::fs;
 use std::io;
@@ -14,17 +13,17 @@ use resources::set::Resources;
 use crate::RunError;
 use crate::config::{Config, ReconfigurationPolicy};
 
-/// Ports of an agent whose flag names none.
+/// The default port range.
 const PORTS: &str = "[31000-32000]";
 const MB: u64 = 1 << 20;
 const GB_IN_MB: u64 = 1_024;
 
-/// Detected amounts may differ by this part and count as unchanged: a new kernel leaves a little
-/// more or less memory, and file systems differ in what they keep for themselves.
+/// A detected amount within 1/20 of the previous one counts as unchanged. A new kernel or file
+/// system version reports slightly different capacities.
 const DRIFT_PARTS: i64 = 20;
 
-/// The resources of the flag, and what the machine has under the names that it leaves out. Those
-/// of the last start are remembered over a small drift.
+/// Returns the resources from the flag plus the detected ones for omitted names. Small drifts from
+/// the amounts of the last start are ignored.
 pub(crate) fn resources(config: &Config, last: &[Resource]) -> Result<Vec<Resource>, RunError> {
     let mut resources: Vec<Resource> = config.resources.iter().cloned().collect();
     let is_absent = |name: &str| !config.resource_names.contains(name);
@@ -64,14 +63,15 @@ fn remembered(
         };
         let is_drift = old != new && (old - new).abs() <= old / DRIFT_PARTS;
         if is_drift && (new < old || policy == ReconfigurationPolicy::Equal) {
-            info!(detected = %resource, counts_as = %before, "small drift of a detected amount");
+            info!(detected = %resource, counts_as = %before, "ignoring a small resource drift");
             resource.value = before.value.clone();
         }
     }
     found
 }
 
-/// Leaves `reserve` to the system when there is `plenty`, else half (spec §1.8).
+/// Leaves `reserve` to the system if the total is at least `plenty`, and half otherwise, as Mesos
+/// does.
 fn usable_mb(total: u64, reserve: u64, plenty: u64) -> u64 {
     if total >= plenty { total - reserve } else { total / 2 }
 }
@@ -86,7 +86,7 @@ fn file_system_mb(path: &Path) -> io::Result<u64> {
     Ok(stat.f_blocks.saturating_mul(stat.f_frsize) / MB)
 }
 
-/// Name of this boot of the host.
+/// Returns the host's boot id.
 pub(crate) fn boot_id(config: &Config) -> String {
     if let Some(boot_id) = &config.boot_id {
         return boot_id.clone();
@@ -94,7 +94,7 @@ pub(crate) fn boot_id(config: &Config) -> String {
     match fs::read_to_string("/proc/sys/kernel/random/boot_id") {
         Ok(text) => text.trim().to_owned(),
         Err(error) => {
-            warn!(%error, "the kernel does not tell its boot id: every start counts as a reboot");
+            warn!(%error, "cannot read the kernel's boot id; every start counts as a reboot");
             crate::startup::recovery::random_hex()
         }
     }

@@ -1,6 +1,5 @@
-//! The disks of `--resources`: which roots are mounted, and which lie in each other's way.
-//! Looks and refuses; makes only the roots of PATH disks. What lies on a disk is for
-//! `volumes.rs`. Next: `recovery.rs`.
+//! Checks that the disks in `--resources` are mounted and do not overlap, and creates the roots of
+//! PATH disks.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,13 +15,13 @@ use resources::resource::{DiskSource, DiskSourceKind, Resource};
 use crate::RunError;
 use crate::storage::volumes::{LEFTOVERS, TRASH};
 
-/// Folders below a root that belong to the agent.
+/// The directories below a disk root that the agent manages.
 const OWN: [&str; 3] = ["volumes", TRASH, LEFTOVERS];
 
-/// Why disks cannot be used together.
+/// An overlap that prevents two disks from being used together.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Conflict {
-    /// A DESTROY on the mount would remove the other.
+    /// A MOUNT disk contains another root, which a DESTROY of its volume would delete.
     #[error(
         "MOUNT disk {} holds {what} {}, which a DESTROY of its volume would remove",
         mount.display(), other.display()
@@ -30,12 +29,12 @@ pub enum Conflict {
     Swallowed {
         /// Root of the MOUNT disk.
         mount: PathBuf,
-        /// What the other is.
+        /// The kind of the contained path, for the message.
         what: &'static str,
-        /// What lies in it.
+        /// The contained path.
         other: PathBuf,
     },
-    /// The root is a folder of volumes, or in one.
+    /// A disk root is inside another disk's volume directories.
     #[error(
         "disk {} lies inside the volumes of {}: it would come and go with them",
         root.display(), owner.display()
@@ -43,20 +42,20 @@ pub enum Conflict {
     InsideVolumes {
         /// Root of the disk.
         root: PathBuf,
-        /// Root of the disk whose volumes are there.
+        /// Root of the disk that owns those directories.
         owner: PathBuf,
     },
 }
 
-/// Kind and root of the disk that a resource lies on; none for the work directory itself.
+/// Returns the kind and root of a resource's disk, or `None` for the ROOT disk.
 pub(crate) fn root_of(work_dir: &Path, resource: &Resource) -> Option<(DiskSourceKind, PathBuf)> {
     let DiskSource { kind, root, .. } = resource.disk_source()?;
     // `join` keeps an absolute root as it is.
     Some((*kind, work_dir.join(root.as_deref().unwrap_or_default())))
 }
 
-/// Checks the disks without changing anything. Gives the roots of MOUNT disks that are not
-/// mounted now but stood in `known`: their volumes are unavailable, everything else goes on.
+/// Checks the disks without changing anything. Returns the MOUNT roots from `known` that are not
+/// mounted now; their volumes become unavailable. A new unmounted root is an error.
 pub(crate) fn check(
     work_dir: &Path,
     declared: &[Resource],
@@ -89,7 +88,7 @@ pub(crate) fn check(
     Ok(unmounted)
 }
 
-/// Makes the roots of PATH disks.
+/// Creates the roots of PATH disks.
 pub(crate) fn make_roots(work_dir: &Path, declared: &[Resource]) -> Result<(), RunError> {
     for resource in declared {
         if let Some((DiskSourceKind::Path, root)) = root_of(work_dir, resource) {
@@ -105,7 +104,7 @@ fn find_conflict(work_dir: &Path, paths: &[PathBuf], mounts: &[PathBuf]) -> Opti
     let mounts: Vec<PathBuf> = mounts.iter().map(|root| real(root)).collect();
     for (n, mount) in mounts.iter().enumerate() {
         if mounts[..n].contains(mount) {
-            // Mesos takes it; each of the two may hold a volume, in one and the same directory.
+            // Mesos allows this, although both disks' volumes then share one directory.
             warn!(root = %mount.display(), "a MOUNT disk is declared twice");
             continue;
         }
@@ -135,7 +134,7 @@ fn is_inside_volumes(root: &Path, owner: &Path) -> bool {
     OWN.iter().any(|own| root.starts_with(owner.join(own)))
 }
 
-/// The disk of some other agent, by the names that the folders of volumes have.
+/// Detects a root inside another agent's volumes by the `volumes/roles` path components.
 fn owner_by_name(root: &Path) -> Option<PathBuf> {
     let components: Vec<Component<'_>> = root.components().collect();
     let is_volume = |window: &[Component<'_>]| {
@@ -145,7 +144,7 @@ fn owner_by_name(root: &Path) -> Option<PathBuf> {
     Some(components[..at].iter().collect())
 }
 
-/// The path without links, as far as it is there.
+/// Resolves symbolic links in the part of the path that exists.
 fn real(path: &Path) -> PathBuf {
     let mut missing = Vec::new();
     let mut there = path;
@@ -163,14 +162,14 @@ fn real(path: &Path) -> PathBuf {
     }
 }
 
-/// Where file systems are mounted.
+/// Returns all mount points.
 pub(crate) fn mount_points() -> Result<BTreeSet<PathBuf>, RunError> {
     let path = Path::new("/proc/self/mountinfo");
     let text = fs::read(path).map_err(|source: io::Error| RunError::io(path, source))?;
     Ok(parse_mount_points(&text))
 }
 
-/// Fifth field of each line, in which blanks and backslashes stand as octal numbers.
+/// Extracts the fifth field of each line, in which spaces and backslashes are octal escapes.
 fn parse_mount_points(text: &[u8]) -> BTreeSet<PathBuf> {
     let field = |line: &[u8]| line.split(|byte| *byte == b' ').nth(4).map(unescape);
     text.split(|byte| *byte == b'\n')

@@ -1,5 +1,5 @@
-//! Keeps an agent down after the masters found that its work directory is a second copy. A marker
-//! file makes every later start fail, also while the other agent is briefly away.
+//! Keeps an agent down after the masters found that its work directory is a clone. A marker file
+//! makes every later start fail, even while the other agent is briefly offline.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

@@ -1,4 +1,14 @@
-//! Startup.
+//! Prepares the agent at startup. It reads the checkpoint without modifying it, runs all checks,
+//! and only then records the new start, so a refused start leaves the checkpoint unchanged.
+//!
+//! - `recovery.rs`: the startup sequence
+//! - `detect.rs`: resource and boot id detection
+//! - `disks.rs`: validation of PATH and MOUNT disks
+//! - `reconfiguration.rs`: the flag changes allowed between starts
+//! - `duplicate.rs`: blocks a cloned work directory
+//! - `progress.rs`: progress for `/health` and the metrics
+//!
+//! A damaged checkpoint is never repaired or replaced automatically.
 
 mod detect;
 pub(crate) mod disks;

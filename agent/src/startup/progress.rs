@@ -1,14 +1,13 @@
-//! How far a start is, for those who watch it: steps done of steps known. The checkpoint is one
-//! step, opening it for writing another, each volume that is looked at one, and the executors that
-//! are waited for the last. A start that hangs shows where. Next: `recovery.rs`.
+//! Tracks recovery progress, so that a stalled start shows where it is. The steps are reading the
+//! checkpoint, opening it for writing, checking each volume, and finishing recovery in the driver.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Steps of a start that nobody can know the number of before the checkpoint is read.
+/// The number of steps that do not depend on the checkpoint's content.
 const STEPS_ALWAYS: u64 = 3;
 
-/// How far a start is.
+/// Counts the completed and known steps of recovery.
 #[derive(Debug)]
 pub(crate) struct Progress {
     done: AtomicU64,
@@ -22,22 +21,22 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// So many steps more are known of.
+    /// Adds to the number of known steps.
     pub(crate) fn expect(&self, steps: usize) {
         self.known.fetch_add(steps as u64, Ordering::Relaxed);
     }
 
-    /// One is done.
+    /// Marks one step as completed.
     pub(crate) fn step(&self) {
         self.done.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Steps that are done.
+    /// Returns the number of completed steps.
     pub(crate) fn done(&self) -> u64 {
         self.done.load(Ordering::Relaxed)
     }
 
-    /// Steps that are known of.
+    /// Returns the number of known steps.
     pub(crate) fn known(&self) -> u64 {
         self.known.load(Ordering::Relaxed)
     }

@@ -1,5 +1,5 @@
-//! What may change between two starts of an agent (spec §7.5), and what its operator reads when
-//! something changed that may not. Compares, and touches nothing. Next: `recovery.rs`.
+//! Checks the agent's configuration against that of the last start, and explains forbidden changes.
+//! See `docs/reference/agents.md`.
 
 use std::fmt;
 use std::path::Path;
@@ -13,16 +13,16 @@ use crate::RunError;
 use crate::config::{Config, ReconfigurationPolicy};
 use crate::storage::checkpoint::Stored;
 
-/// What differs between two starts.
+/// A forbidden configuration change between two starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     /// The flag, without its dashes.
     pub flag: &'static str,
-    /// What it was at the last start.
+    /// The value at the last start.
     pub expected: String,
-    /// What it is now.
+    /// The current value.
     pub found: String,
-    /// Whether it is only more of everything, which the other policy allows.
+    /// Whether the `additive` policy would allow the change.
     pub is_addition: bool,
 }
 
@@ -30,7 +30,7 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { flag, expected, found, is_addition } = self;
         write!(f, "{flag} was '{expected}' at the last start, now '{found}'; ")?;
-        write!(f, "first start again with the --{flag} of then, which loses nothing")?;
+        write!(f, "first start again with the previous --{flag}, which loses nothing")?;
         if *is_addition {
             f.write_str("; or with --reconfiguration-policy additive, which loses nothing either")?;
         }
@@ -38,7 +38,8 @@ impl fmt::Display for Difference {
     }
 }
 
-/// Whether the agent starts under a new name, or may not start at all.
+/// Returns whether the agent must register under a new id, which a forbidden change requires after
+/// a reboot. Without a reboot, such a change is an error.
 pub(crate) fn compare(
     config: &Config,
     stored: &Stored,
@@ -65,8 +66,8 @@ pub(crate) fn compare(
     }
 }
 
-/// The first difference that the policy forbids. Address and port may change: the agent's
-/// identity is its work directory.
+/// Returns the first difference that the policy forbids. Address and port may change, because the
+/// work directory identifies the agent.
 fn difference(
     last: &AgentInfo,
     now: &AgentInfo,

@@ -1,6 +1,5 @@
-//! Builds the agent's core from its checkpoint at a start: lays the checkpointed resources over
-//! the declared ones, and looks whether each volume is where it was. What may change between
-//! two starts is in `reconfiguration.rs`. Next: `driver.rs`.
+//! Rebuilds the core from the checkpoint: applies the checkpointed reservations and volumes to the
+//! declared resources, and verifies each volume's directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -29,31 +28,31 @@ use crate::storage::checkpoint;
 use crate::storage::checkpoint::{Checkpoint, Start, Stored};
 use crate::storage::volumes::Volumes;
 
-/// Level of compatibility with Mesos that agents announce.
+/// The Mesos version that the agent reports.
 pub(crate) const MESOS_VERSION: &str = "1.11.0";
 
-/// An agent ready to be driven.
+/// The recovered state that the driver starts from.
 #[derive(Debug)]
 pub(crate) struct Recovered {
-    /// Its state.
+    /// The state machine.
     pub(crate) core: Core,
-    /// Its durable memory.
+    /// The open checkpoint.
     pub(crate) checkpoint: Checkpoint,
-    /// Its directories.
+    /// The volume directories.
     pub(crate) volumes: Volumes,
-    /// What executors are started with.
+    /// The agent-wide settings for launching executors.
     pub(crate) site: Site,
     /// Age at which finished sandboxes are removed.
     pub(crate) gc_delay: Duration,
 }
 
-/// A random name of 128 bits.
+/// Returns 128 random bits in hexadecimal.
 pub(crate) fn random_hex() -> String {
     format!("{:032x}", rand::rng().random::<u128>())
 }
 
-/// Opens the work directory and goes on where it stands. Nothing is written before every check
-/// has passed: a refused start leaves the work directory as it was.
+/// Recovers the agent from its work directory. Nothing is written until all checks have passed, so
+/// a refused start leaves the work directory unchanged.
 pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered, RunError> {
     let work_dir = &config.work_dir;
     std::fs::create_dir_all(work_dir).map_err(|source| RunError::io(work_dir, source))?;
@@ -84,6 +83,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
     let total = lay_over(&stored, &info, &path)?;
 
+    // All checks have passed; writes start here.
     disks::make_roots(work_dir, &info.resources)?;
     let checkpoint = Checkpoint::open(work_dir, &stored.checkpoint_id)?;
     let boot_counter = stored.boot_counter + 1;
@@ -125,9 +125,9 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     Ok(Recovered { core, checkpoint, volumes, site, gc_delay })
 }
 
-/// Moves the work directory to another cluster; does nothing if it is there already. Incarnation 0
-/// is below that of every cluster, so the masters treat the agent as after a restore from a backup:
-/// they admit it as diverged, and an operator adopts what it holds.
+/// Moves the work directory to another cluster, unless it already belongs to it. Incarnation 0 is
+/// below that of every cluster, so the masters act as after a restore from backup: they admit the
+/// agent as diverged, and an operator adopts its resources.
 fn join_cluster(
     cluster_id: &ClusterId,
     memory: &mut Memory,
@@ -145,9 +145,9 @@ fn join_cluster(
     stored.map_err(|failure| RunError::Storage(failure.to_string()))
 }
 
-/// Drops the orders that were begun if a volume was made since where they would work: then the
-/// checkpoint is an old copy, and they ended long ago. Should they be open after all, a master
-/// sends them again.
+/// Drops the intents if one of their volumes was created by a later order. The checkpoint is then a
+/// stale copy, and replaying could destroy newer data. If the orders are still pending, a master
+/// resends them.
 pub(crate) fn forget_old_intents(
     is_made_since: impl Fn(&Resource, Seq) -> bool,
     memory: &mut Memory,
@@ -156,14 +156,14 @@ pub(crate) fn forget_old_intents(
     let Some(begun) = memory.intents.last().map(|order| order.seq) else { return Ok(()) };
     let mut volumes = memory.intents.iter().flat_map(|order| reached(&order.operation));
     let Some(volume) = volumes.find(|volume| is_made_since(volume, begun)) else { return Ok(()) };
-    warn!(%volume, %begun, "another volume stands there: what was begun waits for a master");
+    warn!(%volume, %begun, "a newer volume exists; skipping replay until a master resends");
     memory.intents.clear();
     let forgotten = checkpoint.commit(&[Write::Intents(Vec::new())]);
     forgotten.map_err(|failure| RunError::Storage(failure.to_string()))
 }
 
-/// Brings stamps and records up to date with the directories, after a reboot, a restore or an
-/// upgrade. The stamps go first: they identify a directory whatever its record says of it.
+/// Updates stamps and records to match the directories after a reboot, restore or upgrade. Stamps
+/// are written first, because they identify a directory even if its record is outdated.
 fn refresh_records(
     volumes: &Volumes,
     total: &Resources,
@@ -190,7 +190,7 @@ fn refresh_records(
     checkpoint.commit(&writes).map_err(|failure| RunError::Storage(failure.to_string()))
 }
 
-/// The volumes whose files an operation gets at.
+/// Returns the volumes whose files an operation can access.
 fn reached(operation: &Operation) -> Vec<Resource> {
     match operation {
         Operation::Create { volumes } | Operation::Destroy { volumes } => volumes.clone(),
@@ -199,7 +199,7 @@ fn reached(operation: &Operation) -> Vec<Resource> {
     }
 }
 
-/// Tells the core what it decides by in launches that were begun.
+/// Decodes the facts of the launches among the intents, which the core needs to replay them.
 pub(crate) fn describe_launches(memory: &mut Memory) {
     let launches = memory.intents.iter().filter_map(|order| match &order.operation {
         Operation::Launch(launch) => Some((order.seq, plan::facts(launch))),
@@ -208,7 +208,7 @@ pub(crate) fn describe_launches(memory: &mut Memory) {
     memory.tasks.described = launches.collect();
 }
 
-/// What executors are started with.
+/// Builds the agent-wide settings for launching executors.
 fn site(
     config: &Config,
     work_dir: &Path,
@@ -229,7 +229,7 @@ fn site(
     }
 }
 
-/// What executors may take, and the `nonce` that makes the names of this run unique.
+/// Builds the core's executor settings. `nonce` makes the ids of this run unique.
 pub(crate) fn settings(config: &Config, nonce: u64) -> Settings {
     Settings {
         nonce,
@@ -240,7 +240,7 @@ pub(crate) fn settings(config: &Config, nonce: u64) -> Settings {
     }
 }
 
-/// Volumes whose directory cannot be used, with the reason.
+/// Returns the volumes whose directory cannot be used, with the reason.
 pub(crate) fn find_unavailable(
     look: impl Fn(&Resource, &VolumeRecord) -> Result<(), String>,
     memory: &Memory,
@@ -270,7 +270,7 @@ fn destroyed(order: &Order) -> Vec<VolumeKey> {
     }
 }
 
-/// The total over the resources declared now.
+/// Applies the checkpointed reservations and volumes to the currently declared resources.
 pub(crate) fn lay_over(
     stored: &Stored,
     info: &AgentInfo,

@@ -1,7 +1,7 @@
-//! Places at which a test may kill the agent: between any two steps that change the disk.
-//! Passing one costs nothing outside tests. Knows nothing of what the steps do.
+//! Named points between disk operations at which a test can simulate a crash. They compile to
+//! nothing outside tests.
 
-/// Passes a place; in a test that has armed this thread, maybe not.
+/// Marks a failpoint.
 #[cfg(not(test))]
 #[inline]
 pub(crate) fn pass(_place: &'static str) {}
@@ -38,14 +38,14 @@ mod armed {
             armed.fuel == 0
         });
         if is_dead {
-            // Not a panic: no message, as the process would leave none.
+            // Unwind without the panic hook, so that nothing is printed.
             resume_unwind(Box::new(Killed));
         }
     }
 
-    /// Runs `life` until it passes its place number `fuel`, counted from 1; none when it was
-    /// killed there. `on_death` runs before anything is dropped: a killed process drops nothing.
-    /// Collects the places that were passed.
+    /// Runs `body` and kills it at failpoint number `fuel`, counted from 1; returns `None` if it
+    /// was killed. `on_death` runs before any destructor, because a killed process runs none. The
+    /// names of the passed failpoints are added to `failpoints`.
     pub(crate) fn run<T>(
         fuel: usize,
         places: &mut BTreeSet<&'static str>,

@@ -1,5 +1,5 @@
-//! Disks, directories and work directories that are not what they should be: a clear line or an
-//! unavailable volume, and nothing is removed.
+//! Checks that broken disks and directories give a one-line error or an unavailable volume, and
+//! that nothing is deleted.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -97,7 +97,7 @@ fn full_disk_while_running() {
     let total = agent.total().clone();
     let filler = mounted.path().join("filler");
     let _full = fs::write(&filler, vec![7; 16 << 20]).unwrap_err();
-    // More than the file has room for.
+    // Write more than the file has preallocated.
     let put = (0..8_000).map(|n| {
         let mut resource = rig.reserved(1);
         resource.name = format!("name{n}").into();
@@ -113,7 +113,7 @@ fn full_disk_while_running() {
     assert!(rig.directory("v1").is_dir());
 }
 
-/// No inode left on a PATH disk: the CREATE fails as a whole, and nothing stays behind.
+/// With no inodes left on a PATH disk, the whole CREATE fails and is rolled back.
 #[test]
 fn full_disk_fails_the_create() {
     let Some(mounted) = Mounted::try_new("size=64k,nr_inodes=12") else { return };
@@ -139,7 +139,7 @@ fn with_two_volumes() -> Rig {
     rig
 }
 
-/// Starts and destroys `v1`, whose place was taken by something else.
+/// Asserts that `v1`, replaced by something else, is unavailable and that destroying it succeeds.
 fn is_left_alone(rig: &mut Rig, wrong: &str) {
     let mut agent = rig.start();
     let reasons = agent.unavailable();
@@ -188,7 +188,7 @@ fn volume_replaced_by_a_mount() {
     unmount(&directory);
 }
 
-/// A file system inside a volume belongs to somebody else: the trash is not emptied through it.
+/// Emptying the trash must not descend into a file system mounted inside a volume.
 #[test]
 fn mount_inside_a_destroyed_volume_is_not_emptied() {
     let mut rig = with_two_volumes();
@@ -211,7 +211,7 @@ fn mount_inside_a_destroyed_volume_is_not_emptied() {
     assert_eq!(rig.trash(), 0, "tried again at the next start");
 }
 
-/// A DESTROY on a mount that cannot be finished ends the process; the next start goes on.
+/// A DESTROY that cannot empty a mount fails, and succeeds once the obstacle is gone.
 #[test]
 fn mount_inside_a_mount_disk_stops_its_destroy() {
     let Some(mounted) = Mounted::try_new("size=1m") else { return };

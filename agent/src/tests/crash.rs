@@ -1,5 +1,5 @@
-//! Kills the agent at every step, also while it recovers, and starts it again on the same
-//! directory: each order is either not done at all, or done as a whole and never twice.
+//! Kills the agent at every step, including during recovery, and restarts it. Each order must take
+//! effect either completely and once, or not at all.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,14 +11,14 @@ use resources::set::Resources;
 
 use super::harness::{Agent, Kind, Mounted, Rig, folder};
 
-/// What happens before the kills, and what is killed; each batch comes in one message.
+/// The setup batches and the batches during which the agent is killed. Each is one message.
 struct Plot {
     rig: Rig,
     before: Vec<Vec<Order>>,
     batches: Vec<Vec<Order>>,
 }
 
-/// Totals that the agent may stand at: after each batch that a restart can find done.
+/// Returns the valid totals after a restart: the initial one and the one after each batch.
 fn stages(plot: &Plot, start: &Resources) -> Vec<Resources> {
     let mut total = start.clone();
     let mut stages = vec![total.clone()];
@@ -31,7 +31,7 @@ fn stages(plot: &Plot, start: &Resources) -> Vec<Resources> {
     stages
 }
 
-/// Kills the life after `write` step by step, and each of the recoveries step by step.
+/// Kills the scenario at each failpoint in turn, and each following recovery likewise.
 fn kill_everywhere(write: impl Fn() -> Plot, keep: &[&str]) -> BTreeSet<&'static str> {
     let mut places = BTreeSet::new();
     for fuel in 1.. {
@@ -71,14 +71,14 @@ fn kill_everywhere(write: impl Fn() -> Plot, keep: &[&str]) -> BTreeSet<&'static
             return places;
         }
     }
-    unreachable!("a life ends")
+    unreachable!("a run eventually passes all failpoints")
 }
 
 fn inode(path: &Path) -> u64 {
     fs::metadata(path).unwrap().ino()
 }
 
-/// Every volume has its directory, and nothing else has one.
+/// Asserts that exactly the existing volumes have directories.
 fn check_directories(agent: &Agent, rig: &Rig, stages: &[Resources], fuel: usize) {
     assert_eq!(agent.unavailable(), Vec::<String>::new(), "killed at {fuel}");
     if matches!(rig.kind, Kind::Mount(_)) {
@@ -168,7 +168,7 @@ fn killed_anywhere_on_a_mount_disk() {
     assert!(places.contains("an entry is removed"), "{places:?}");
 }
 
-/// One operation at a time, on a disk that can be divided.
+/// Builds a scenario with a single operation on a divisible disk.
 fn single(kind: Kind, name: &str) -> Plot {
     let mut rig = Rig::new(kind);
     let before = vec![vec![rig.reserve(300), rig.create(&[("v1", 64), ("v2", 64)])]];
@@ -198,7 +198,7 @@ fn killed_anywhere_in_each_operation() {
     }
 }
 
-/// A MOUNT disk goes as a whole: its volume cannot be resized.
+/// A MOUNT disk is indivisible, so its volume cannot be resized.
 #[test]
 fn killed_anywhere_in_each_operation_on_a_mount_disk() {
     let Some(mounted) = Mounted::try_new("size=1m") else { return };
@@ -236,7 +236,7 @@ fn v04_killed_anywhere_while_a_volume_is_resized() {
     kill_everywhere(write, &["v1", "v2"]);
 }
 
-/// The first start of all: the checkpoint is made once, whatever happens.
+/// The checkpoint is created only once, wherever the first start is killed.
 #[test]
 fn killed_anywhere_at_the_first_start() {
     let mut places = BTreeSet::new();
@@ -271,7 +271,7 @@ fn killed_anywhere_at_the_first_start() {
     }
 }
 
-/// All pairs of a death and a death in the first recovery after it.
+/// Tries every pair of a crash and a second crash during the following recovery.
 #[test]
 fn v02_killed_twice_anywhere() {
     let write = || {

@@ -1,5 +1,5 @@
-//! Kills the agent at every step while it launches tasks, also while it recovers: each task is
-//! started once, or reported and never started (architecture §4).
+//! Kills the agent at every step of a launch and of recovery. Each task must be started at most
+//! once, and never after it was reported lost.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -49,7 +49,7 @@ fn killed_anywhere_while_tasks_are_launched() {
             let starts = started.lines().filter(|line| *line == id).count();
             let state = state_of(&agent, id);
             let is_true = match state {
-                // The agent itself starts nothing here: it may have died right behind the proof.
+                // The harness may have been killed between the claim and the start.
                 TaskState::Staging => starts <= 1,
                 TaskState::Lost => starts == 0,
                 _ => false,

@@ -1,4 +1,4 @@
-//! Custom executors, which the test plays over the executor API; their processes are real.
+//! Tests custom executors. Their processes are real, and the test makes their API calls.
 
 use std::fs;
 
@@ -16,7 +16,7 @@ use super::harness::{Kind, Rig};
 use super::live_agent::{Pilot, Task, executor_name, launch, sandbox, wait_for};
 use crate::http::testing;
 
-/// Executors here do not end by themselves.
+/// A short grace period, because these executors ignore the shutdown event.
 const GRACE: [&str; 2] = ["--executor-shutdown-grace-period", "100ms"];
 
 fn executor(id: &str) -> v1::ExecutorInfo {
@@ -35,7 +35,7 @@ fn task(id: &str) -> Task {
     })
 }
 
-/// An executor's end of the API.
+/// A client of the executor API.
 struct Api<'a>(&'a Pilot);
 
 impl Api<'_> {
@@ -79,7 +79,7 @@ struct Events {
 }
 
 impl Events {
-    /// The next event, which must be of this kind; one record is one chunk.
+    /// Returns the next event, which must have this type and fill exactly one chunk.
     async fn next(&mut self, kind: &str) -> Value {
         let chunk = self.stream.next().await.expect("the stream is open").unwrap();
         let records = self.decoder.push(&chunk).unwrap();
@@ -134,7 +134,7 @@ async fn one_executor_runs_many_tasks() {
     Api(&pilot).update("e", "t1", "TASK_RUNNING", UUIDS[0]).await;
     assert_eq!(events.next("ACKNOWLEDGED").await["uuid"], json!(UUIDS[0]));
     pilot.until_state("t1", TaskState::Running).await;
-    // Said again, it is acknowledged again and goes nowhere.
+    // A duplicate is acknowledged again but not forwarded.
     Api(&pilot).update("e", "t1", "TASK_RUNNING", UUIDS[0]).await;
     events.next("ACKNOWLEDGED").await;
 
@@ -218,7 +218,7 @@ async fn an_executor_that_never_speaks_is_ended() {
     let reason = pilot.statuses.last().unwrap().status.reason;
     assert_eq!(reason, Some(StatusReason::ExecutorRegistrationTimeout));
     pilot.until(|pilot| pilot.exits.len() == 1).await;
-    // Killed while its executor is not there yet, a task never begins.
+    // A task killed before its executor subscribes never starts.
     let order = launch(2, &[task("t2")], Some((executor("late"), true)), true);
     pilot.say(MasterMessage::Orders(vec![order])).await;
     pilot.kill("t2", None).await;

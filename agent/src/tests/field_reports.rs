@@ -1,7 +1,5 @@
-//! What went wrong in the field with other clusters, as far as it concerns the agent alone. The
-//! name of each test begins with the number of its report; `v02` and `v04` are in `crash.rs`,
-//! `a14` in `reconfiguration.rs`, `a10` in `session/tests.rs` too; those about volumes are in
-//! `volume_reports.rs`.
+//! Regression tests for the agent failures in `tests/field-reports.md`. Each name starts with its
+//! report id. Others are in `crash.rs`, `volume_reports.rs`, `startup/` and `session/tests.rs`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -77,7 +75,7 @@ fn a01_damaged_files_are_named_and_nothing_is_removed() {
         fs::write(&path, &good).unwrap();
         assert_eq!(rig.start().total().volumes().count(), 1, "{name}: repaired");
     }
-    // The other file of the state: it only names the work directory.
+    // The id file can be recreated from the checkpoint.
     let name = rig.work_dir().join("meta/checkpoint_id");
     fs::write(&name, "garbled").unwrap();
     let text = rig.refusal(&[]);
@@ -87,8 +85,8 @@ fn a01_damaged_files_are_named_and_nothing_is_removed() {
     assert!(name.exists());
 }
 
-/// Random orders with a death somewhere in each batch: whatever the agent says it has done is
-/// done, once, and resources and outcomes never part.
+/// Runs random orders with a crash in each batch. Every order must be applied exactly once, and
+/// resources and outcomes must stay consistent.
 #[test]
 fn a03_operations_and_resources_are_one_record() {
     for seed in 0..6 {
@@ -151,7 +149,7 @@ fn a04_orders_of_the_time_away_are_carried_out() {
         rig.create(&[("v2", 128)]),
         rig.unreserve(100),
     ];
-    // Restarted quickly, it never gets as far as to hear of them.
+    // The agent restarts several times before it receives them.
     for _ in 0..3 {
         let mut agent = rig.start();
         agent.register();

@@ -1,4 +1,4 @@
-//! A live agent with a master that the test plays: real supervisors, real files, no sockets.
+//! Runs an agent with the real driver, supervisors and files. The test acts as the master.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -26,10 +26,10 @@ use crate::driver::{Driver, Handle, State, Stream, StreamId};
 use crate::startup::progress::Progress;
 use crate::startup::recovery::recover;
 
-/// Longest wait for anything.
+/// The timeout of every wait.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The agent, and what it said.
+/// A running agent and the messages it has sent.
 pub(crate) struct Pilot {
     driver: Driver,
     pub(crate) handle: Handle,
@@ -51,7 +51,7 @@ impl Pilot {
         let handle = driver.handle();
         let stream = StreamId(1);
         let (outbox_tx, outbox) = mpsc::channel(1_000);
-        // Signals of the core go nowhere.
+        // The core's signals are discarded.
         let (signals, _) = mpsc::unbounded_channel();
         handle.opened(Stream { id: stream, outbox: outbox_tx, signals }).await;
         let (statuses, exits, messages) = (Vec::new(), Vec::new(), Vec::new());
@@ -67,17 +67,17 @@ impl Pilot {
         pilot
     }
 
-    /// Ends the agent, and leaves its tasks running.
+    /// Stops the agent and leaves its tasks running.
     pub(crate) async fn leave(self) {
         self.driver.stop().await;
     }
 
-    /// Ends the agent with everything that runs for it.
+    /// Stops the agent and all its executors.
     pub(crate) async fn stop(self) {
         let mut state = self.handle.state();
         self.handle.retire().await;
-        // Those that do not listen are killed when their time is over.
-        // The value is a lock, which the driver needs: it must not be kept.
+        // Unresponsive executors are killed after their grace period. The result of `wait_for`
+        // holds a lock that the driver needs, so it must be dropped at once.
         let retired = state.wait_for(|state| *state == State::Retired);
         let is_retired = tokio::time::timeout(PATIENCE, retired).await.is_ok();
         assert!(is_retired, "an executor is left");
@@ -99,7 +99,7 @@ impl Pilot {
         self.instruct(Instruction::Kill { framework_id, task_id, grace }).await;
     }
 
-    /// Takes in what the agent says, and acknowledges its statuses, until this holds.
+    /// Receives messages and acknowledges statuses until the condition holds.
     pub(crate) async fn until(&mut self, holds: impl Fn(&Self) -> bool) {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         while !holds(self) {
@@ -149,7 +149,7 @@ impl Pilot {
         *self.states(task).last().unwrap()
     }
 
-    /// What the last status of a task says.
+    /// Returns the message of a task's last status.
     pub(crate) fn message_of(&self, task: &str) -> String {
         let its = self.statuses.iter().rev();
         let last = its.into_iter().find(|update| update.status.task_id.as_str() == task);
@@ -187,7 +187,7 @@ pub(crate) fn default_executor(id: &str) -> v1::ExecutorInfo {
     }
 }
 
-/// What a test launches.
+/// A builder for a task to launch.
 pub(crate) struct Task {
     pub(crate) info: v1::TaskInfo,
     pub(crate) resources: Vec<Resource>,
@@ -231,7 +231,7 @@ fn cpus() -> Vec<Resource> {
     parse::resources_text("cpus:0.1", &Role::star()).unwrap().iter().cloned().collect()
 }
 
-/// A launch under this number. Commands have no executor.
+/// Builds a launch order. Command tasks have no executor.
 pub(crate) fn launch(
     seq: u64,
     tasks: &[Task],

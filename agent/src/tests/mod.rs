@@ -1,5 +1,14 @@
-//! The agent as a whole, without sockets: killed at every step, damaged, restarted with other
-//! flags, and led through the field's known failures. Each file is one theme; all use `rig`.
+//! Tests of the whole agent, without connections to masters.
+//!
+//! - `harness/`: a synchronous agent that can be killed at failpoints
+//! - `live_agent.rs`: an agent with the real driver and supervisors
+//! - `script/`: golden scripts against the core
+//! - `crash.rs`, `crash_tasks.rs`: a crash at every step
+//! - `bad_input.rs`, `restart.rs`, `restored_checkpoint.rs`: damaged or changed environments
+//! - `supervised.rs`, `custom_executors.rs`, `task_termination.rs`, `task_users.rs`: real tasks
+//! - `field_reports.rs`, `volume_reports.rs`: failures known from other clusters
+//!
+//! Some tests need root or permission to mount, and report a skip without it.
 
 mod bad_input;
 mod crash;

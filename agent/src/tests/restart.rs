@@ -1,4 +1,4 @@
-//! Restarts with other flags and after reboots (spec §7.5). A refused start changes no byte.
+//! Tests restarts with changed flags and after reboots. A refused start must not modify any file.
 
 use resources::types::id::{AgentId, Seq};
 
@@ -47,7 +47,7 @@ fn incompatible_flags_are_explained() {
     let text = restarts.refusal(&[&same[..], &["--hostname", "other"]].concat());
     for part in [
         "hostname was '127.0.0.1' at the last start, now 'other'",
-        "first start again with the --hostname of then, which loses nothing",
+        "first start again with the previous --hostname, which loses nothing",
         "under a new id, which loses its tasks and keeps reservations and volumes",
         "another --work-dir starts a new agent, and leaves reservations and volumes",
     ] {
@@ -86,7 +86,7 @@ fn growth_keeps_the_id() {
     let milli = |name: &str| agent.total().scalar(name).unwrap().milli();
     assert_eq!((milli("cpus"), milli("disk"), milli("gpus")), (8_000, 2_000_000, 1_000));
     drop(agent);
-    // From now on this is what the agent was started with.
+    // The new flags are now the baseline.
     restarts.refusal(&["--resources", RESOURCES, "--attributes", "rack:a"]);
     assert_eq!(id_of(&restarts.start(&more[..4])), Some("S0"));
 }
@@ -105,7 +105,7 @@ fn incompatible_after_a_reboot_is_a_new_agent_with_everything() {
     assert!(agent.total().contains_one(&restarts.rig.volume("v1", 64)));
     assert!(restarts.rig.directory("v1").is_dir());
     drop(agent);
-    // The name is given up for good, also if this start never reached a master.
+    // The old id is dropped permanently, even though that start never reached a master.
     let agent = restarts.start(&changed);
     assert_eq!(id_of(&agent), None);
     assert_eq!(agent.recovered.core.identity().checkpoint_id, checkpoint_id);

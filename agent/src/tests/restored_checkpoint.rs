@@ -1,5 +1,5 @@
-//! A checkpoint is copied at any moment, and put back after the agent has gone on. What it had
-//! begun then runs again, and must not take what was written since.
+//! Copies the checkpoint at every step and restores it after the agent has moved on. Replaying its
+//! intents must not destroy newer data.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,12 +13,11 @@ use super::harness::{Kind, Mounted, Rig, folder};
 use crate::core::event::Write;
 use crate::storage::volumes::stamp;
 
-/// The orders before the batch in which the copy is taken, that batch, and one after it. In the
-/// end there is a volume `v1`.
+/// The batches before, during and after the copy. A volume `v1` exists at the end.
 type Plot = fn(&mut Rig) -> [Vec<Order>; 3];
 
 const PLOTS: [Plot; 4] = [
-    // On a disk that uses inodes again, or a mount, the later volume looks like the first.
+    // With inode reuse or on a mount, the later volume looks like the first.
     |rig| [with_volume(rig), vec![rig.destroy(V1)], vec![rig.create(V1)]],
     |rig| [with_volume(rig), vec![rig.destroy(V1), rig.create(V1)], vec![]],
     // A replayed CREATE finds the directory of a later one.
@@ -44,7 +43,7 @@ fn mount() -> Option<(Mounted, Rig)> {
     Some((mounted, rig))
 }
 
-/// The checkpoint with `orders` begun, and nothing of them done.
+/// Returns a copy of the checkpoint with `orders` as unexecuted intents.
 fn copy_with(rig: &Rig, orders: &[Order]) -> Vec<u8> {
     let own = fs::read(rig.checkpoint()).unwrap();
     rig.start().recovered.checkpoint.commit(&[Write::Intents(orders.to_vec())]).unwrap();
@@ -53,7 +52,7 @@ fn copy_with(rig: &Rig, orders: &[Order]) -> Vec<u8> {
     copy
 }
 
-/// Takes the copy at each step of each plot.
+/// Checks that newer data survives, for a copy taken at each step of each scenario.
 fn later_data_stays(kind: impl Fn() -> Kind) {
     if !has_stamps() {
         return;
@@ -97,7 +96,7 @@ fn on_a_mount_disk() {
     later_data_stays(|| Kind::Mount(mounted.path().to_owned()));
 }
 
-/// So no task of that batch is started on the later volume.
+/// Skipping the replay also keeps that batch's tasks off the later volume.
 #[test]
 fn nothing_is_replayed_where_a_later_volume_stands() {
     let Some((_mounted, mut rig)) = mount() else { return };
@@ -109,7 +108,7 @@ fn nothing_is_replayed_where_a_later_volume_stands() {
     assert_eq!(rig.start().applied(), Seq(0));
 }
 
-/// As from masters that were restored too.
+/// The masters resend the DESTROY if they were restored too.
 #[test]
 fn destroy_that_is_ordered_again_spares_the_later_volume() {
     let Some((mounted, mut rig)) = mount() else { return };
@@ -143,7 +142,7 @@ fn former_work_directory_spares_the_volume_of_its_successor() {
     assert!(mounted.path().join("precious").exists());
 }
 
-/// As by `cp -a later/. earlier/`.
+/// `cp -a later/. earlier/` copies the stamp along with the files.
 #[test]
 fn stamp_that_was_copied_counts_as_none() {
     if !has_stamps() {
@@ -162,8 +161,8 @@ fn stamp_that_was_copied_counts_as_none() {
     assert!(!rig.directory("v1").exists());
 }
 
-/// Or a task could keep its data from being destroyed. Under an agent that is not root, tasks are
-/// of the agent's own user.
+/// Otherwise a task could protect its data from a DESTROY. This needs root: without it, tasks run
+/// as the agent's user.
 #[test]
 fn stamp_that_a_task_can_write_counts_as_none() {
     if !rustix::process::geteuid().is_root() {

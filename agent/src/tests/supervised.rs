@@ -1,4 +1,4 @@
-//! Tasks that really run: each under a supervisor, which is this test's own program.
+//! Tests real tasks. Their supervisors are re-executions of this test binary.
 
 use std::fs;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::driver::{Driver, State};
 use crate::startup::progress::Progress;
 use crate::startup::recovery::recover;
 
-/// No test: `rig::program` starts this program with the name of this function.
+/// Not a real test: `harness::program` runs it by name to start a supervisor.
 #[test]
 fn supervisor_process() {
     let name = "tests::supervised::supervisor_process";
@@ -142,7 +142,7 @@ async fn a_kill_is_patient_for_a_while() {
     pilot.stop().await;
 }
 
-/// The agent is gone while the task ends: its end is told all the same, and truly.
+/// A task that ends while the agent is down is reported with its real exit status.
 #[tokio::test]
 async fn tasks_outlive_the_agent() {
     let rig = Rig::new(Kind::Root);
@@ -167,8 +167,8 @@ async fn tasks_outlive_the_agent() {
     pilot.stop().await;
 }
 
-/// An agent that died between its checkpoint and the start of the supervisor: the task is
-/// reported, and never started.
+/// The agent crashes between the checkpoint and the supervisor's start. The task is reported lost
+/// and never runs.
 #[tokio::test]
 async fn what_was_never_started_never_is() {
     let rig = Rig::new(Kind::Root);
@@ -185,7 +185,7 @@ async fn what_was_never_started_never_is() {
     pilot.stop().await;
 }
 
-/// Its supervisor is killed with it: nothing of the task runs on.
+/// No process of a task survives the death of its supervisor.
 #[tokio::test]
 async fn a_killed_supervisor_takes_its_task_along() {
     let rig = Rig::new(Kind::Root);
@@ -263,15 +263,14 @@ async fn the_orderly_end_kills_every_task() {
     pilot.stop().await;
 }
 
-/// A supervisor outlives the agent, and would keep open what that was started with: a pipe, a
-/// lock.
+/// A supervisor outlives the agent, so it must not hold inherited pipes or locks open.
 #[tokio::test]
 async fn supervisors_inherit_no_files() {
     let rig = Rig::new(Kind::Root);
     let mut pilot = Pilot::start(&rig, &[]).await;
     let marker = rig.work_dir().join("inherited");
     fs::write(&marker, "x").unwrap();
-    // Without the flag that closes it in what is started.
+    // Deliberately without `O_CLOEXEC`.
     let flags = rustix::fs::OFlags::RDONLY;
     let _kept = rustix::fs::open(&marker, flags, rustix::fs::Mode::empty()).unwrap();
     let task = Task::shell("t1", "ls -l /proc/$PPID/fd /proc/$$/fd > files");
@@ -282,7 +281,7 @@ async fn supervisors_inherit_no_files() {
     pilot.stop().await;
 }
 
-/// `--recover=cleanup` ends what earlier runs left, and asks no master.
+/// `--recover=cleanup` kills the executors of earlier runs without needing a master.
 #[tokio::test]
 async fn a_start_for_cleaning_up_ends_what_is_left() {
     let rig = Rig::new(Kind::Root);
@@ -301,7 +300,7 @@ async fn a_start_for_cleaning_up_ends_what_is_left() {
     state.wait_for(|state| *state == State::Retired).await.unwrap();
     assert!(!crate::exec::runner::process::is_alive(pid));
     driver.stop().await;
-    // Its end is told at the next start.
+    // The terminal status is reported at the next start.
     let pilot = Pilot::start(&rig, &[]).await;
     let view = pilot.handle.view().await.unwrap();
     assert!(view.tasks.iter().all(|task| task.status.state.is_terminal()));

@@ -13,8 +13,8 @@ use crate::exec::runner::process;
 
 const UNTIL_GO: &str = "until test -e go; do sleep 0.01; done";
 
-/// Starts a daemon: it has a session of its own and no parent, runs `first`, and writes its pid
-/// into the file `daemon`.
+/// Returns a shell command that starts a daemon in its own session. The daemon runs `first` and
+/// writes its pid to the file `daemon`.
 fn daemon(prefix: &str, first: &str) -> String {
     let body = format!("{first}; echo $$ > new; mv new daemon; while sleep 0.01; do :; done");
     format!("({prefix} setsid sh -c '{body}' &); until test -e daemon; do sleep 0.01; done")
@@ -25,7 +25,7 @@ async fn pid_in(file: &Path) -> u32 {
     fs::read_to_string(file).unwrap().trim().parse().unwrap()
 }
 
-/// Fails if the process lives, and does not leave it behind.
+/// Asserts that the process has exited, and kills it otherwise.
 #[track_caller]
 fn assert_gone(pid: u32) {
     let stat = fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();

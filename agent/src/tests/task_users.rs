@@ -1,4 +1,4 @@
-//! Who a task runs as, what it inherits, and who can reach its files and volumes.
+//! Tests the user and environment of tasks, and the permissions of their files and volumes.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -54,7 +54,7 @@ fn fetching(task: Task, file: &Path) -> Task {
     task.change(|info| info.command.as_mut().unwrap().uris.push(uri))
 }
 
-/// Packs what a shell command leaves in an empty directory.
+/// Builds a tar archive of the files that a shell command creates.
 fn archive(rig: &Rig, name: &str, make: &str) -> PathBuf {
     let line = format!("mkdir {name} && cd {name} && {make} && tar -cf ../{name}.tar .");
     let mut shell = Command::new("sh");
@@ -62,7 +62,7 @@ fn archive(rig: &Rig, name: &str, make: &str) -> PathBuf {
     rig.work_dir().join(format!("{name}.tar"))
 }
 
-/// An agent that has carried out orders 1 and 2, and the volume `v1`.
+/// Starts an agent and creates the volume `v1` with orders 1 and 2.
 async fn with_volume(rig: &mut Rig, shared: bool) -> (Pilot, Resource) {
     let pilot = Pilot::start(rig, &[]).await;
     let mut volume = rig.volume("v1", 64);

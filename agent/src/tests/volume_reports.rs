@@ -1,5 +1,5 @@
-//! What went wrong in the field with volumes on other clusters, as far as it concerns the agent
-//! alone. The name of each test begins with the number of its report.
+//! Regression tests for the volume failures in `tests/field-reports.md`. Each name starts with its
+//! report id.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -112,8 +112,8 @@ fn v10_new_volume_never_holds_files_of_a_former_one() {
             fs::remove_dir_all(disks.path().join("volumes")).ok();
         }
     }
-    // A directory of unknown origin is no former volume of ours: the case agt-009 has it taken
-    // over with its content, which is never wiped. Without a checkpoint nobody can tell.
+    // A directory of unknown origin is adopted with its content, as in Mesos. Without a checkpoint
+    // the agent cannot know its origin, so it refuses to start.
     let mut rig = Rig::new(Kind::Root);
     let batch = vec![rig.reserve(64), rig.create(&[("v1", 64)])];
     fs::create_dir_all(rig.directory("v1")).unwrap();
@@ -174,7 +174,7 @@ fn v17_missing_volume_is_unavailable_until_it_is_back() {
     assert!(elsewhere.join("precious").exists());
 }
 
-/// Also while the agent runs: it registers anew, so that the master hears of it.
+/// A running agent registers again to report each change.
 #[test]
 fn v17_volume_that_goes_and_comes_back_is_seen_without_a_restart() {
     let rig = with_volume(Kind::Root);
@@ -207,7 +207,7 @@ fn v17_missing_mount_is_unavailable_until_it_is_back() {
     let mut agent = rig.start();
     let reasons = agent.unavailable();
     assert!(reasons.len() == 1 && reasons[0].contains("another file system"), "{reasons:?}");
-    // What lies below the mount point is not the volume: nothing is put there or removed.
+    // The directory under the mount point is not the volume, so it is not modified.
     let below = mounted.path().join("below");
     fs::write(&below, "x").unwrap();
     let batch = vec![rig.destroy(&[("v1", 64)]), rig.create(&[("v2", 64)])];

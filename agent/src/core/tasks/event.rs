@@ -1,5 +1,4 @@
-//! What goes into and comes out of the part of the core that runs tasks. Must not know how any
-//! of it is done. Next: `tasks.rs`.
+//! The inputs and outputs of the task state machine.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,184 +11,185 @@ use resources::types::time::Timestamp;
 
 use super::row::{ExecutorKind, ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow, Traits};
 
-/// The time, which only the shell knows.
+/// The current time, supplied by the driver.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Clock {
-    /// Since the start of the process; never goes back.
+    /// Monotonic time since process start.
     pub(crate) elapsed: Duration,
-    /// For display.
+    /// Wall-clock time, used only for timestamps.
     pub(crate) wall: Timestamp,
 }
 
-/// What an operator set, and what makes the names of this run of the process unique.
+/// The executor settings and the per-process nonce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// Random.
+    /// A random number that makes container ids and status UUIDs unique.
     pub(crate) nonce: u64,
     /// Time for a new executor to subscribe.
     pub(crate) registration_timeout: Duration,
-    /// Time for an executor to come back to a restarted agent.
+    /// Time for an executor to resubscribe after an agent restart.
     pub(crate) reregistration_timeout: Duration,
-    /// Time between asking an executor to end and killing it.
+    /// Time between asking an executor to shut down and killing it.
     pub(crate) shutdown_grace: Duration,
-    /// Whether the executors of earlier runs are ended.
+    /// Whether to kill the executors of earlier runs.
     pub(crate) is_cleanup: bool,
 }
 
-/// What the shell has read in a message whose form the core does not know. Comes before it.
+/// The fields that the core needs from a launch. The core does not decode protobuf, so the driver
+/// sends these before the order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Facts {
-    /// Of the framework.
+    /// The framework's traits.
     pub(crate) traits: Traits,
-    /// Of the executor.
+    /// The executor's kind.
     pub(crate) kind: ExecutorKind,
-    /// Of the executor.
+    /// The executor's shutdown grace period.
     pub(crate) shutdown_grace: Option<Duration>,
 }
 
-/// Something that happened to tasks and executors.
+/// An event about tasks or executors.
 #[derive(Debug, Clone)]
 pub(crate) enum TaskEvent {
-    /// So late it is.
+    /// Advances the clock.
     Tick(Clock),
-    /// What stands in the launch of this order.
+    /// The decoded facts of the launch with this sequence number.
     LaunchDescribed(Seq, Facts),
-    /// What stands in the next update of this framework.
+    /// The decoded traits of this framework's next update.
     FrameworkDescribed(FrameworkId, Traits),
     /// The executor could not be started; nothing of it runs.
     LaunchFailed(ExecutorName, String),
-    /// A supervisor's words, in their order.
+    /// Events from a supervisor's log, in order.
     Heard(ExecutorName, Vec<Word>),
-    /// How an executor of an earlier run of the agent was found. Its words came before.
+    /// The result of recovering an executor. Its logged events were delivered first.
     Found(ExecutorName, Found),
-    /// A supervisor ended without its last word.
+    /// A supervisor exited without logging a final event.
     Vanished(ExecutorName),
     /// A custom executor opened its stream.
     Subscribed {
-        /// Which.
+        /// The executor.
         executor: ExecutorName,
-        /// Tasks that it knows.
+        /// The unacknowledged tasks that it knows.
         tasks: Vec<TaskId>,
-        /// What it said and was not acknowledged.
+        /// Its unacknowledged status updates.
         updates: Vec<TaskStatus>,
     },
-    /// A custom executor says where a task stands.
+    /// A custom executor sent a status update.
     Updated(ExecutorName, Box<TaskStatus>),
-    /// A custom executor has words for its scheduler.
+    /// A custom executor sent a message for its scheduler.
     Spoke(ExecutorName, Opaque),
-    /// End every executor: the agent is to end for good.
+    /// Shut down all executors, because the agent is leaving the cluster.
     Retire,
-    /// Store what may wait, too: the process is about to end.
+    /// Store deferred writes now, because the process is about to exit.
     Rest,
 }
 
-/// How an executor was found at the start.
+/// The state of an executor after an agent restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// Its supervisor answers.
+    /// Its supervisor accepts connections.
     Alive,
     /// It was never started, and never will be.
     NeverStarted,
-    /// It was started, and its supervisor is no more.
+    /// It was started, and its supervisor is gone.
     Vanished,
 }
 
-/// One word of a supervisor. They are numbered from 1.
+/// One entry of a supervisor's event log.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Word {
-    /// Its number.
+    /// The position in the log, starting at 1.
     pub(crate) number: u64,
-    /// What it says.
+    /// The content.
     pub(crate) said: Said,
 }
 
-/// What supervisors say.
+/// The content of a supervisor event.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Said {
-    /// These tasks are its own from now on.
+    /// The supervisor took over these tasks.
     Accepted(Vec<TaskId>),
-    /// Where a task stands.
+    /// A task's status changed.
     Status(Box<TaskStatus>),
-    /// The executor ended, with a status as `wait(2)` gives it. The last word.
+    /// The executor exited with this `wait(2)` status. Always the last event.
     Ended(i32),
 }
 
 /// An executor to be started.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Start {
-    /// Its name.
+    /// The framework and executor id.
     pub(crate) name: ExecutorName,
-    /// What is known of it.
+    /// The checkpointed row.
     pub(crate) row: ExecutorRow,
-    /// Its framework.
+    /// The encoded `FrameworkInfo`.
     pub(crate) framework: Opaque,
-    /// The tasks that it starts with; none for a custom one, which asks for them.
+    /// The initial tasks. Empty for a custom executor, which receives them when it subscribes.
     pub(crate) tasks: Vec<TaskInfo>,
-    /// Volumes that nobody else uses: their directories may change their owner.
+    /// Volumes that no other task uses, so their directories may change owner.
     pub(crate) unshared: Vec<Resource>,
 }
 
-/// What a custom executor is told over its stream.
+/// An event to send on a custom executor's stream.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Tell {
-    /// It is subscribed.
+    /// Confirms the subscription.
     Subscribed(Box<ExecutorRow>, Opaque),
-    /// Run this.
+    /// Launch a task.
     Launch(Box<TaskInfo>),
-    /// Run these together.
+    /// Launch a task group.
     LaunchGroup(Vec<TaskInfo>),
-    /// End this.
+    /// Kill a task, with an optional grace period.
     Kill(TaskId, Option<Duration>),
     /// The status is stored.
     Acknowledged(TaskId, UpdateId),
-    /// Words of its scheduler.
+    /// A message from its scheduler.
     Message(Opaque),
-    /// End.
+    /// Shut down.
     ShutDown,
 }
 
-/// What the shell has to do about executors.
+/// An action for the executor runner.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Run {
-    /// Start it.
+    /// Start an executor.
     Launch(Box<Start>),
-    /// Find out how it stands; its words up to the number are known.
+    /// Recover an executor. Its events up to this number are already processed.
     Find(ExecutorName, Box<ExecutorRow>, u64),
-    /// Give it one more group of tasks.
+    /// Add a task group to a running executor.
     Add {
-        /// Which.
+        /// The executor.
         executor: ExecutorName,
-        /// Its tasks.
+        /// The tasks of the group.
         tasks: Vec<TaskInfo>,
-        /// Of its framework.
+        /// The encoded `FrameworkInfo`.
         framework: Opaque,
-        /// Volumes that nobody else uses.
+        /// Volumes that no other task uses.
         unshared: Vec<Resource>,
     },
-    /// End a task.
+    /// Kill a task, with an optional grace period.
     Kill(ExecutorName, TaskId, Option<Duration>),
-    /// End all its tasks, each in its time, and it.
+    /// Kill all tasks, each with its grace period, then the executor.
     ShutDown(ExecutorName),
-    /// End everything of it at once.
+    /// Kill the executor and its tasks immediately.
     Destroy(ExecutorName),
-    /// Tell a custom executor.
+    /// Send an event to a custom executor.
     Tell(ExecutorName, Tell),
-    /// No executor is left, as was asked.
+    /// All executors have exited after a shutdown or cleanup request.
     Retired,
 }
 
-/// One row about tasks to be written, or removed when there is none.
+/// A write of one task-related row. `None` deletes the row.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum TaskWrite {
     /// A framework.
     Framework(FrameworkId, Option<FrameworkRow>),
     /// An executor.
     Executor(ExecutorName, Option<Box<ExecutorRow>>),
-    /// How far its words were heard.
+    /// The number of an executor's last processed supervisor event.
     Heard(ExecutorName, u64),
     /// A task.
     Task(TaskName, Option<Box<TaskRow>>),
-    /// Where a task stands. Goes with the task.
+    /// A task's status row, which is deleted with the task.
     Status(TaskName, Box<StatusRow>),
 }
 
@@ -268,12 +268,12 @@ impl fmt::Display for TaskWrite {
     }
 }
 
-/// The name of an executor.
+/// Builds an executor name from its two ids.
 pub(super) fn executor_name(framework_id: &FrameworkId, executor_id: &ExecutorId) -> ExecutorName {
     ExecutorName { framework_id: framework_id.clone(), executor_id: executor_id.clone() }
 }
 
-/// Why tasks end with their executor.
+/// The status given to an executor's live tasks when it exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Doom {
     pub(super) state: TaskState,

@@ -1,5 +1,4 @@
-//! Launches in their place among the orders. What a launch makes is held until the batch is
-//! durable. Next: `tasks/life.rs`.
+//! Executes launch orders. Their rows and actions are held until the batch is durable.
 
 use std::collections::BTreeSet;
 
@@ -19,24 +18,24 @@ impl Tasks {
         self.described.insert(seq, facts);
     }
 
-    /// Launches whose session is over are described again when they come again.
+    /// Drops the facts of launches after `upto`. The driver supplies them again when the orders are
+    /// resent.
     pub(in crate::core) fn forget_described(&mut self, upto: Seq) {
-        // What was described beyond it goes.
         let _gone = self.described.split_off(&upto.next());
     }
 
-    /// Why this launch cannot be carried out at all; nothing is changed then.
+    /// Returns the reason why the launch order must fail without any effect, if there is one.
     pub(in crate::core) fn refusal(&self, launch: &Launch) -> Option<String> {
         let known = launch.tasks.iter().find(|task| {
             let framework_id = launch.framework_id.clone();
             self.tasks.contains_key(&TaskName { framework_id, task_id: task.task_id.clone() })
         });
-        let known = known.map(|task| format!("task {} is here already", task.task_id));
+        let known = known.map(|task| format!("task {} already exists on this agent", task.task_id));
         known.or_else(|| launch.needed().iter().find_map(|resource| self.conflict(resource)))
     }
 
-    /// The live user of a non-shared volume or of a port that a launch needs. Masters avoid such
-    /// launches, but may not know the user: after a restore, or below feature level 10.
+    /// Names the live user of a non-shared volume or port that a launch needs. Masters avoid such
+    /// launches, but may not know the user after a restore or below feature level 10.
     fn conflict(&self, needed: &Resource) -> Option<String> {
         if let Some(key) = VolumeKey::of(needed).filter(|_| !needed.shared) {
             return Some(format!("persistent volume {key} is in use by {}", self.user_of(&key)?));
@@ -50,7 +49,8 @@ impl Tasks {
         Some(format!("{needed} is in use by {}", self.user_where(overlaps)?))
     }
 
-    /// Carries out a launch. Tasks in `killed` are to end before they begin.
+    /// Executes a launch. If a task is in `killed`, all tasks are reported killed instead of
+    /// started.
     pub(in crate::core) fn launch(&mut self, seq: Seq, launch: &Launch, killed: &BTreeSet<TaskId>) {
         let Some(facts) = self.described.remove(&seq) else {
             unreachable!("the shell describes each launch before its order")
@@ -99,7 +99,7 @@ impl Tasks {
                 };
                 self.held_runs.push(Run::Tell(name, tell));
             }
-            // It asks for its tasks when it subscribes.
+            // It receives its tasks when it subscribes.
             Some((ExecutorKind::Custom, _)) => {}
             Some((ExecutorKind::Command | ExecutorKind::Default, _)) => {
                 self.held_runs.push(Run::Add {
@@ -112,7 +112,7 @@ impl Tasks {
         }
     }
 
-    /// What keeps the tasks from running, though the order is carried out.
+    /// Returns the terminal status for the tasks if they cannot start. The order still succeeds.
     fn obstacle(
         &self,
         name: &ExecutorName,
@@ -125,7 +125,7 @@ impl Tasks {
         }
         if self.is_retiring {
             let reason = StatusReason::AgentRemoved;
-            return Some((TaskState::Dropped, reason, "the agent is about to end"));
+            return Some((TaskState::Dropped, reason, "the agent is shutting down"));
         }
         let ended = Some((
             TaskState::Dropped,
@@ -135,7 +135,7 @@ impl Tasks {
         match self.executors.get(name) {
             Some(executor) if executor.phase == Phase::Ending || executor.doom.is_some() => ended,
             Some(_) => None,
-            // Nobody accounts for the resources of an executor that would be started again.
+            // The master would not account for the resources of a restarted executor.
             None if launch.executor.is_some() && !launch.is_executor_new => ended,
             None => None,
         }
@@ -199,7 +199,7 @@ impl Tasks {
         self.held.tasks.insert(name);
     }
 
-    /// The volumes of a launch that nobody uses but its own tasks.
+    /// Returns the launch's volumes that no other task or executor uses.
     fn unshared(&self, launch: &Launch) -> Vec<Resource> {
         let own = launch.executor.iter().filter(|_| launch.is_executor_new);
         let own = own.flat_map(|executor| &executor.resources);

@@ -1,5 +1,4 @@
-//! What becomes of executors: found, subscribed, heard, asked to end, ended. Next:
-//! `tasks/status.rs`.
+//! Drives executors through recovery, subscription, shutdown and exit.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use super::event::{Doom, Found, Run, Said, TaskEvent, Tell, Word, executor_name}
 use super::row::{ExecutorKind, TaskName};
 use super::{COMPLETED_EXECUTORS_MAX, Phase, Tasks, is_live, is_queued, is_staging};
 
-/// A wait status that stands for an executor which nobody saw end.
+/// The wait status of an executor whose exit was not observed.
 pub(super) const STATUS_UNKNOWN: i32 = -1;
 
 impl Tasks {
@@ -46,7 +45,7 @@ impl Tasks {
         }
     }
 
-    /// What a leader asks beside its orders.
+    /// Kills a task on the leader's instruction.
     pub(in crate::core) fn kill(&mut self, name: &TaskName, grace: Option<Duration>) {
         let Some(task) = self.tasks.get_mut(name) else { return };
         if !is_live(task) || task.kill == Some(grace) {
@@ -69,7 +68,7 @@ impl Tasks {
                 }
                 for name in names {
                     let reason = StatusReason::TaskKilledDuringLaunch;
-                    let message = "killed before its executor was there";
+                    let message = "killed before delivery to its executor";
                     self.say_as_agent(&name, TaskState::Killed, reason, message);
                 }
                 if self.tasks_of(&executor_name, is_live).is_empty() {
@@ -80,7 +79,7 @@ impl Tasks {
                 let tell = Tell::Kill(name.task_id.clone(), grace);
                 self.out.runs.push(Run::Tell(executor_name, tell));
             }
-            // It is told when it comes back.
+            // The kill is delivered when the executor resubscribes.
             (ExecutorKind::Custom, Phase::Sought | Phase::Returning | Phase::Starting) => {}
         }
     }
@@ -101,7 +100,7 @@ impl Tasks {
                 self.out.runs.push(Run::Tell(name.clone(), Tell::ShutDown));
                 self.set_deadline(name, Some(grace));
             }
-            // Nobody listens.
+            // It is not subscribed, so it cannot be asked to shut down.
             ExecutorKind::Custom => {
                 self.out.runs.push(Run::Destroy(name.clone()));
                 self.set_deadline(name, None);
@@ -151,6 +150,7 @@ impl Tasks {
     fn hear(&mut self, name: &ExecutorName, words: Vec<Word>) {
         for Word { number, said } in words {
             let Some(executor) = self.executors.get_mut(name) else { return };
+            // Events may be delivered again after a restart.
             if number <= executor.heard {
                 continue;
             }
@@ -179,7 +179,7 @@ impl Tasks {
         }
     }
 
-    /// The executor is no more. What it did not say of its tasks is said for it.
+    /// Removes an exited executor and generates terminal statuses for its live tasks.
     fn executor_ended(&mut self, name: &ExecutorName, status: i32, message: &str) {
         self.set_deadline(name, None);
         let Some(executor) = self.executors.remove(name) else { return };
@@ -218,8 +218,7 @@ impl Tasks {
     }
 
     fn vanished(&mut self, name: &ExecutorName) {
-        let message = "the supervisor of the executor is no more: it was killed, or the machine \
-                       was started anew";
+        let message = "the executor's supervisor is gone: it was killed, or the machine rebooted";
         self.executor_ended(name, STATUS_UNKNOWN, message);
     }
 
@@ -246,7 +245,7 @@ impl Tasks {
                 });
                 self.out.runs.push(Run::Destroy(name.clone()));
             }
-            // One that is faster than the search is back already, or asked to end.
+            // It resubscribed or was shut down before its recovery finished.
             Found::Alive if executor.phase != Phase::Sought => {}
             Found::Alive if executor.row.kind == ExecutorKind::Custom => {
                 executor.phase = Phase::Returning;
@@ -254,7 +253,8 @@ impl Tasks {
             }
             Found::Alive => {
                 executor.phase = Phase::Running;
-                // A command came with its supervisor, so only a later group can be missed.
+                // A command is passed with its supervisor's first message, so only a later group
+                // can be missed.
                 if executor.row.kind == ExecutorKind::Default {
                     self.drop_missed(name, traits.or_lost(TaskState::Dropped));
                 }
@@ -266,8 +266,9 @@ impl Tasks {
     }
 
     /// Drops the groups that a supervisor had not accepted when the agent restarted. A busy
-    /// supervisor may still have them in its inbox, so it is told to kill them. That cannot keep
-    /// a task from touching its volume first: then only the executor's end proves the task's.
+    /// supervisor may still have them queued, so it is told to kill them. Such a task could write
+    /// to its volume before the kill arrives; if there is a volume, the whole executor is shut down
+    /// instead.
     fn drop_missed(&mut self, name: &ExecutorName, state: TaskState) {
         let is_missed = |task: &super::Task| is_queued(task) && is_staging(task);
         let has_volume = |task: &super::Task| {
@@ -304,12 +305,12 @@ impl Tasks {
         self.deliver(name);
     }
 
-    /// A task that was told on an earlier stream and never arrived is told again. Executors name
-    /// every task of which no status was acknowledged: one that they leave out and that nothing
-    /// was heard of was lost with the stream, or with the agent at its end. (Mesos loses it.)
+    /// Marks tasks for redelivery if they were lost with an earlier stream or agent process. An
+    /// executor lists every task without an acknowledged status, so a staging task that it omits
+    /// never arrived. Mesos reports such a task as lost instead.
     fn take_back(&mut self, name: &ExecutorName, known: &[TaskId]) {
         for task in self.tasks_of(name, |task| task.status.is_delivered && is_staging(task)) {
-            // One whose batch is not durable yet was not told on any stream.
+            // A task whose batch is not durable has not been sent on any stream.
             let is_lost = !known.contains(&task.task_id) && !self.held.tasks.contains(&task);
             if let Some(found) = self.tasks.get_mut(&task).filter(|_| is_lost) {
                 found.status.is_delivered = false;
@@ -317,11 +318,11 @@ impl Tasks {
         }
     }
 
-    /// Tells a custom executor what it does not know: its tasks, and which of them are to end.
+    /// Sends a custom executor its undelivered tasks and pending kills.
     pub(super) fn deliver(&mut self, executor: &ExecutorName) {
         let mut launches: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for name in self.tasks_of(executor, is_queued) {
-            // One whose batch is not durable yet is told with it.
+            // A task whose batch is not durable is sent when the batch is released.
             if self.held.tasks.contains(&name) {
                 continue;
             }
@@ -346,7 +347,7 @@ impl Tasks {
         }
     }
 
-    /// Executors whose time is over.
+    /// Kills the executors whose deadline has passed.
     fn end_late(&mut self) {
         while let Some((at, name)) = self.deadlines.first().cloned() {
             if at > self.clock.elapsed {
@@ -365,7 +366,7 @@ impl Tasks {
                 }
                 Phase::Returning => {
                     let reason = StatusReason::ExecutorReregistrationTimeout;
-                    executor.doom = doom(reason, "the executor did not come back in time");
+                    executor.doom = doom(reason, "the executor did not resubscribe in time");
                 }
                 Phase::Sought | Phase::Running | Phase::Ending => {}
             }
@@ -381,12 +382,12 @@ impl Tasks {
         self.tell_retired();
     }
 
-    /// Whether the agent leaves and no executor is left.
+    /// Returns whether the agent is shutting down and no executor is left.
     pub(in crate::core) fn is_retired(&self) -> bool {
         self.is_retiring && self.executors.is_empty()
     }
 
-    /// Whether every task has ended and was acknowledged.
+    /// Returns whether every task has ended and was acknowledged.
     pub(in crate::core) fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }

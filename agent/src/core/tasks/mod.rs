@@ -1,11 +1,17 @@
-//! The executors and tasks of one agent: who runs what, which statuses wait for their
-//! acknowledgement, and what is asked of whom. The same rules as the rest of the core: data in,
-//! data out. Next: `tasks/row.rs`, `tasks/event.rs`, `tasks/launch.rs`, `tasks/life.rs`,
-//! `tasks/status.rs`.
+//! The pure state of the agent's frameworks, executors and tasks.
 //!
-//! Changes are collected as names of rows; [`Tasks::flush`] makes one checkpoint of what the rows
-//! are by then, and what was asked of the shell comes after it. A launch inside of a batch of
-//! orders is *held*: its rows belong to the checkpoint of the batch.
+//! Changes mark rows as dirty. `Tasks::flush` turns the dirty rows into one checkpoint, and the
+//! driver runs the queued actions after it. The rows and actions of a launch are *held* until
+//! `Tasks::release`, because they belong to the checkpoint of the launch's batch.
+//!
+//! - `row.rs`: the checkpointed rows
+//! - `event.rs`: inputs and outputs
+//! - `launch.rs`: executes launch orders
+//! - `lifecycle.rs`: executor recovery, subscription, kills and exits
+//! - `status.rs`: status update queues and retries
+//! - `queries.rs`: read access
+//!
+//! The last 1,000 completed tasks and 150 completed executors are kept, in memory only.
 
 pub(crate) mod event;
 mod launch;
@@ -25,80 +31,79 @@ use resources::types::raw_message::Opaque;
 use self::event::{Clock, Doom, Facts, Run, Settings, TaskWrite, executor_name};
 use self::row::{ExecutorKind, ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow, Traits};
 
-/// How long an acknowledgement waits for a checkpoint that is due anyway.
+/// How long a status acknowledgement may wait to share a checkpoint with other writes.
 const LAZY: Duration = Duration::from_millis(200);
-/// Ended tasks and executors that are still shown.
+/// Number of completed tasks and executors kept for display.
 const COMPLETED_TASKS_MAX: usize = 1_000;
 const COMPLETED_EXECUTORS_MAX: usize = 150;
 
-/// What the checkpoint holds of executors and tasks.
+/// The checkpointed frameworks, executors and tasks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TaskMemory {
     /// Frameworks.
     pub(crate) frameworks: BTreeMap<FrameworkId, FrameworkRow>,
-    /// Executors, with the number of the last word that was heard of each.
+    /// Executors, each with the number of its last processed supervisor event.
     pub(crate) executors: BTreeMap<ExecutorName, (ExecutorRow, u64)>,
     /// Tasks.
     pub(crate) tasks: BTreeMap<TaskName, (TaskRow, StatusRow)>,
-    /// What stands in the launches among the intents.
+    /// The decoded facts of the launches among the intents.
     pub(crate) described: BTreeMap<Seq, Facts>,
 }
 
 /// An executor.
 #[derive(Debug, Clone)]
 pub(crate) struct Executor {
-    /// What is stored of it.
+    /// The checkpointed row.
     pub(crate) row: ExecutorRow,
-    /// Last word that was heard.
+    /// The number of the last processed supervisor event.
     heard: u64,
-    /// How far it is.
     phase: Phase,
-    /// When it is ended if nothing changes.
+    /// The time at which the executor is killed unless its phase changes.
     deadline: Option<Duration>,
-    /// What its tasks come to when it ends.
+    /// The terminal status for its remaining tasks when it exits.
     doom: Option<Doom>,
 }
 
-/// How far an executor is.
+/// The lifecycle phase of an executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// The shell looks for it, after a start of the agent.
+    /// The agent has restarted and is looking for its supervisor.
     Sought,
-    /// It is found, and has not subscribed again.
+    /// The executor was recovered and has not resubscribed yet.
     Returning,
-    /// It is started, and has not subscribed.
+    /// The executor was started and has not subscribed yet.
     Starting,
-    /// It runs.
+    /// The executor is running.
     Running,
-    /// It was asked to end.
+    /// The executor was asked to shut down, or is being killed.
     Ending,
 }
 
 /// A task.
 #[derive(Debug, Clone)]
 pub(crate) struct Task {
-    /// As it was launched.
+    /// The launch description.
     pub(crate) row: TaskRow,
-    /// Where it stands.
+    /// The current state and pending statuses.
     pub(crate) status: StatusRow,
-    /// When its first status is said again, and how long it waits after that.
+    /// The time of the next status retry, and the current backoff.
     retry: Option<(Duration, Duration)>,
-    /// It is to be killed; with the time it may take.
+    /// Set once a kill was requested, with its optional grace period.
     kill: Option<Option<Duration>>,
 }
 
 /// A task that ended and was acknowledged.
 #[derive(Debug, Clone)]
 pub(crate) struct CompletedTask {
-    /// Its name.
+    /// The framework and task id.
     pub(crate) name: TaskName,
-    /// As it was launched.
+    /// The launch description.
     pub(crate) row: TaskRow,
-    /// How it ended.
+    /// The terminal status.
     pub(crate) status: StatusRow,
 }
 
-/// Names of rows to be written.
+/// The keys of the rows that must be written.
 #[derive(Debug, Default)]
 struct Dirty {
     frameworks: BTreeSet<FrameworkId>,
@@ -106,8 +111,8 @@ struct Dirty {
     heard: BTreeSet<ExecutorName>,
     tasks: BTreeSet<TaskName>,
     statuses: BTreeSet<TaskName>,
-    /// Acknowledged ones: a restart would say them again, which is harmless, so that they can
-    /// wait a moment for another checkpoint.
+    /// Tasks with a newly acknowledged status. These writes can wait for another checkpoint: a
+    /// restart would only resend the status, which is harmless.
     lazy: BTreeSet<TaskName>,
 }
 
@@ -121,7 +126,7 @@ impl Dirty {
     }
 }
 
-/// What the shell has to do about tasks after the checkpoint.
+/// The result of a flush: checkpoint writes, and the output that must follow them.
 #[derive(Debug, Default)]
 pub(super) struct Out {
     pub(super) writes: Vec<TaskWrite>,
@@ -139,7 +144,7 @@ pub(super) struct Tasks {
     frameworks: BTreeMap<FrameworkId, FrameworkRow>,
     executors: BTreeMap<ExecutorName, Executor>,
     tasks: BTreeMap<TaskName, Task>,
-    /// What the shell has read in launches that are not carried out.
+    /// The decoded facts of launches that have not been executed yet.
     described: BTreeMap<Seq, Facts>,
     redescribed: BTreeMap<FrameworkId, Traits>,
     /// Frameworks that were removed in this run of the process.
@@ -148,9 +153,9 @@ pub(super) struct Tasks {
     unsent: BTreeSet<TaskName>,
     retries: BTreeSet<(Duration, TaskName)>,
     deadlines: BTreeSet<(Duration, ExecutorName)>,
-    /// When acknowledgements are stored at the latest.
+    /// The deadline for storing acknowledgements.
     lazy_at: Option<Duration>,
-    /// Statuses that got a name here.
+    /// The number of status UUIDs generated by this process.
     named: u64,
     is_retiring: bool,
     dirty: Dirty,
@@ -197,7 +202,7 @@ impl Tasks {
         }
     }
 
-    /// Asks the shell for every executor of earlier runs.
+    /// Asks the runner to recover every executor of earlier runs.
     pub(super) fn start(&mut self) {
         for (name, executor) in &self.executors {
             let row = Box::new(executor.row.clone());
@@ -210,14 +215,14 @@ impl Tasks {
         self.agent_id = Some(agent_id);
     }
 
-    /// When the shell has to say the time again at the latest, since the start of the process.
+    /// Returns the deadline for the next tick, measured from process start.
     pub(super) fn next_tick(&self) -> Option<Duration> {
         let retry = self.retries.first().map(|(at, _)| *at);
         let deadline = self.deadlines.first().map(|(at, _)| *at);
         retry.into_iter().chain(deadline).chain(self.lazy_at).min()
     }
 
-    /// What is to be stored by now, and what comes after it.
+    /// Takes the pending writes and the output that must follow them.
     pub(super) fn flush(&mut self) -> Out {
         let mut out = std::mem::take(&mut self.out);
         if self.dirty.is_urgent() {
@@ -233,13 +238,13 @@ impl Tasks {
         self.out.exits = exits;
     }
 
-    /// The held rows as they are by now, and what comes after them.
+    /// Takes the held rows in their current state, and the actions that must follow them.
     pub(super) fn release(&mut self) -> (Vec<TaskWrite>, Vec<Run>) {
         let held = std::mem::take(&mut self.held);
         self.out.exits.append(&mut self.held_exits);
         self.dirty.statuses.retain(|name| !held.tasks.contains(name));
         let released = (self.writes(&held), std::mem::take(&mut self.held_runs));
-        // One that subscribed meanwhile could not be told yet.
+        // An executor that subscribed in the meantime has not received these tasks yet.
         let executor = |name: &TaskName| {
             Some(executor_name(&name.framework_id, &self.tasks.get(name)?.row.executor_id))
         };
@@ -255,7 +260,7 @@ impl Tasks {
         released
     }
 
-    /// Rows that belong to a batch wait for it, whatever has become of them.
+    /// Filters out held rows, which must be written with their batch.
     fn without_held(&mut self, mut dirty: Dirty) -> Dirty {
         let held = &self.held;
         dirty.frameworks.retain(|name| !held.frameworks.contains(name));
@@ -295,7 +300,7 @@ impl Tasks {
         writes
     }
 
-    /// What may wait does so no longer.
+    /// Makes the deferred acknowledgement writes urgent.
     fn store_lazy(&mut self) {
         let mut lazy = std::mem::take(&mut self.dirty.lazy);
         self.dirty.statuses.append(&mut lazy);
@@ -311,7 +316,7 @@ impl Tasks {
         self.gone.contains(framework_id) || row.is_some_and(|row| row.is_gone)
     }
 
-    /// Names of the tasks of an executor that `wanted` holds for.
+    /// Returns the names of the executor's tasks that satisfy `wanted`.
     fn tasks_of(&self, executor: &ExecutorName, wanted: impl Fn(&Task) -> bool) -> Vec<TaskName> {
         let is_its = |(name, task): &(&TaskName, &Task)| {
             name.framework_id == executor.framework_id
@@ -321,7 +326,7 @@ impl Tasks {
         self.tasks.iter().filter(is_its).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Takes a task off, which nobody waits for any more.
+    /// Moves a task to the completed list.
     fn remove_task(&mut self, name: &TaskName) {
         let Some(task) = self.tasks.remove(name) else { return };
         self.dirty.tasks.insert(name.clone());
@@ -337,7 +342,7 @@ impl Tasks {
         self.forget_framework(&name.framework_id);
     }
 
-    /// Takes a framework off that has nothing here.
+    /// Removes a framework if it has no task or executor left.
     fn forget_framework(&mut self, id: &FrameworkId) {
         let has_task = self.tasks.keys().any(|name| name.framework_id == *id);
         let has_executor = self.executors.keys().any(|name| name.framework_id == *id);
@@ -356,17 +361,17 @@ impl Tasks {
     }
 }
 
-/// Whether an executor that ended leaves this task with an end of its own.
+/// Returns whether the task is not in a terminal state.
 fn is_live(task: &Task) -> bool {
     !task.status.state.is_terminal()
 }
 
-/// Whether its executor is yet to be told of it.
+/// Returns whether the task is live and not yet delivered to its executor.
 fn is_queued(task: &Task) -> bool {
     is_live(task) && !task.status.is_delivered
 }
 
-/// A task that has not been heard of.
+/// Returns whether the task has had no status yet.
 fn is_staging(task: &Task) -> bool {
     task.status.state == TaskState::Staging
 }

@@ -1,4 +1,4 @@
-//! What others see of executors and tasks: masters, readers, and the rules about volumes.
+//! Read access to executors and tasks, for registration, the HTTP API and conflict checks.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::{CompletedTask, Executor, Task, Tasks};
 use crate::core::event::VolumeKey;
 
 impl Tasks {
-    /// Tasks that run, or ended and are not acknowledged.
+    /// Returns the tasks that are live or whose terminal status is unacknowledged.
     pub(in crate::core) fn report(&self) -> Vec<TaskReport> {
         let report = |(name, task): (&TaskName, &Task)| TaskReport {
             framework_id: name.framework_id.clone(),
@@ -21,7 +21,7 @@ impl Tasks {
         self.tasks.iter().map(report).collect()
     }
 
-    /// Executors that frameworks named. That of a command goes with its task.
+    /// Returns the executors that frameworks defined. Command executors are implied by their tasks.
     pub(in crate::core) fn named_executors(&self) -> Vec<ExecutorName> {
         let named = |(name, executor): (&ExecutorName, &Executor)| {
             (executor.row.kind != ExecutorKind::Command).then(|| name.clone())
@@ -29,12 +29,12 @@ impl Tasks {
         self.executors.iter().filter_map(named).collect()
     }
 
-    /// The task that uses a volume, if one does.
+    /// Names the task or executor that uses a volume, if any.
     pub(in crate::core) fn user_of(&self, volume: &VolumeKey) -> Option<String> {
         self.user_where(|resource| VolumeKey::of(resource).as_ref() == Some(volume))
     }
 
-    /// A live task or an executor that has a resource for which `is_meant` holds.
+    /// Names a live task or an executor that holds a resource matching `predicate`.
     pub(super) fn user_where(&self, is_meant: impl Fn(&Resource) -> bool) -> Option<String> {
         let holds = |list: &[Resource]| list.iter().any(&is_meant);
         let tasks = self
@@ -49,7 +49,7 @@ impl Tasks {
             .or_else(|| executors.map(|(name, _)| format!("executor {name}")))
     }
 
-    /// Everything for the readers.
+    /// Returns the frameworks that have a task or executor on this agent.
     pub(in crate::core) fn frameworks(&self) -> &BTreeMap<FrameworkId, FrameworkRow> {
         &self.frameworks
     }

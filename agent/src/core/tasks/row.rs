@@ -1,6 +1,5 @@
-//! What the agent remembers of frameworks, executors and tasks: plain fields, which the
-//! checkpoint stores as they are. Fields are only ever added, each with a default. Must not know
-//! how any of it is decided. Next: `tasks/event.rs`.
+//! The checkpointed rows of frameworks, executors and tasks. They are a storage format: fields may
+//! only be added, each with a default.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -14,12 +13,12 @@ use resources::types::raw_message::Opaque;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-/// What names a task on one agent.
+/// Identifies a task on one agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TaskName {
-    /// Whose it is.
+    /// The owning framework.
     pub(crate) framework_id: FrameworkId,
-    /// Its id there.
+    /// The task id within that framework.
     pub(crate) task_id: TaskId,
 }
 
@@ -29,18 +28,17 @@ impl fmt::Display for TaskName {
     }
 }
 
-/// What of a framework's info the agent decides by.
+/// The fields of `FrameworkInfo` that affect the agent's decisions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Traits {
-    /// Whether it tells one kind of loss from the other.
+    /// Whether the framework has the `PARTITION_AWARE` capability.
     pub(crate) is_partition_aware: bool,
     /// Whether its executors outlive the agent's process.
     pub(crate) is_checkpointing: bool,
 }
 
 impl Traits {
-    /// The state itself for frameworks that know it, and the one word for all kinds of loss for
-    /// the others.
+    /// Returns `state` for a partition-aware framework, and `TASK_LOST` for any other.
     pub(crate) fn or_lost(self, state: TaskState) -> TaskState {
         if self.is_partition_aware { state } else { TaskState::Lost }
     }
@@ -51,21 +49,21 @@ impl Traits {
 pub(crate) struct FrameworkRow {
     /// `mesos.v1.FrameworkInfo` with its id.
     pub(crate) info: Opaque,
-    /// What counts of it.
+    /// The decoded fields of `info`.
     pub(crate) traits: Traits,
-    /// It was removed: nobody acknowledges its statuses.
+    /// Whether the framework was removed, so that its statuses are never acknowledged.
     #[serde(default)]
     pub(crate) is_gone: bool,
 }
 
-/// Who runs tasks.
+/// The kind of an executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ExecutorKind {
     /// The supervisor runs the one command.
     Command,
     /// The supervisor runs groups of commands.
     Default,
-    /// A program of the framework, which speaks the executor API.
+    /// A program of the framework that uses the executor API.
     Custom,
 }
 
@@ -82,52 +80,52 @@ impl fmt::Display for ExecutorKind {
 /// An executor that was launched.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ExecutorRow {
-    /// Who runs its tasks.
+    /// The kind of executor.
     pub(crate) kind: ExecutorKind,
-    /// As its framework gave it; none for a command.
+    /// The framework's `ExecutorInfo`; `None` for a command executor.
     pub(crate) info: Option<ExecutorInfo>,
-    /// What its resources are allocated to.
+    /// The role that its resources are allocated to.
     pub(crate) role: Role,
-    /// Name of this run of it: no two on one agent are alike.
+    /// The container id of this run, unique on the agent.
     pub(crate) container: String,
-    /// How long it may take to end when asked; the agent's own time when none.
+    /// The shutdown grace period; `None` selects the agent's default.
     pub(crate) shutdown_grace: Option<Duration>,
-    /// When it was launched, wall time.
+    /// The wall-clock time of the launch.
     pub(crate) launched_at: Timestamp,
 }
 
 /// A task, as it was launched.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TaskRow {
-    /// As its framework gave it.
+    /// The framework's `TaskInfo`.
     pub(crate) info: TaskInfo,
-    /// Who runs it.
+    /// The executor that runs it.
     pub(crate) executor_id: resources::types::id::ExecutorId,
-    /// What its resources are allocated to.
+    /// The role that its resources are allocated to.
     pub(crate) role: Role,
     /// The order that launched it.
     pub(crate) launch: Seq,
-    /// Whether all tasks of that order live and die together.
+    /// Whether the tasks of that order form a task group.
     pub(crate) is_group: bool,
 }
 
-/// Where a task stands.
+/// A task's state and status update queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StatusRow {
-    /// By now.
+    /// The latest state.
     pub(crate) state: TaskState,
-    /// Whether its executor was told of it.
+    /// Whether the task was delivered to its executor.
     pub(crate) is_delivered: bool,
-    /// Statuses that the framework has not acknowledged; the first one is on its way.
+    /// Statuses that the framework has not acknowledged. Only the first is in flight.
     pub(crate) queue: VecDeque<TaskStatus>,
-    /// The last one of all.
+    /// The latest status.
     pub(crate) last: Option<TaskStatus>,
-    /// Names of the latest ones, which an executor may repeat.
+    /// The UUIDs of recent statuses, for deduplicating an executor's retries.
     pub(crate) seen: VecDeque<UpdateId>,
 }
 
 impl StatusRow {
-    /// A task of which nothing was said.
+    /// Creates the row of a staging task.
     pub(crate) fn new() -> Self {
         Self {
             state: TaskState::Staging,

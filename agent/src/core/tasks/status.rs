@@ -1,5 +1,5 @@
-//! Statuses: each is stored before it is said, one at a time is on its way per task, and it is
-//! said again until the framework has acknowledged it (spec §7.9).
+//! Delivers status updates reliably. Each is stored before it is sent, at most one per task is in
+//! flight, and it is retried until the framework acknowledges it. See `docs/reference/agents.md`.
 
 use std::time::Duration;
 
@@ -12,17 +12,17 @@ use super::event::{Run, Tell};
 use super::row::TaskName;
 use super::{LAZY, Tasks, is_live};
 
-/// From a status to its repetition; it doubles each time.
+/// The first retry interval. It doubles up to `RETRY_MAX`.
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(600);
-/// Statuses of one task that wait. Beyond it the newest replaces the one before, which nobody
-/// has seen.
+/// Maximum number of queued statuses per task. When the queue is full, a new status replaces the
+/// newest one, which has not been sent.
 const QUEUE_MAX: usize = 256;
-/// Names of statuses that are known again.
+/// Number of status UUIDs remembered per task for deduplication.
 const SEEN_MAX: usize = 32;
 
 impl Tasks {
-    /// The agent's own word on a task.
+    /// Queues a status that the agent itself generates.
     pub(super) fn say_as_agent(
         &mut self,
         name: &TaskName,
@@ -48,7 +48,7 @@ impl Tasks {
         self.say(name, status);
     }
 
-    /// Queues a status. Nothing follows on an end.
+    /// Queues a status, unless the task is already terminal.
     pub(super) fn say(&mut self, name: &TaskName, mut status: TaskStatus) {
         let is_gone = self.is_gone(&name.framework_id);
         let Some(task) = self.tasks.get_mut(name) else { return };
@@ -84,7 +84,7 @@ impl Tasks {
         }
     }
 
-    /// A status that a custom executor says. It is acknowledged once it is stored.
+    /// Handles a custom executor's status update, and acknowledges it once it is stored.
     pub(super) fn take_update(&mut self, executor: &ExecutorName, status: TaskStatus) {
         let framework_id = executor.framework_id.clone();
         let name = TaskName { framework_id, task_id: status.task_id.clone() };
@@ -96,12 +96,12 @@ impl Tasks {
         if is_new {
             self.say(&name, status);
         }
-        // What is known already, or of no use to anybody, must not be said again either.
+        // Acknowledge duplicates and updates for unknown tasks too, to stop their retries.
         let told = Tell::Acknowledged(task_id, uuid);
         self.out.runs.push(Run::Tell(executor.clone(), told));
     }
 
-    /// The framework has this status: the next one may go.
+    /// Handles the framework's acknowledgement and releases the next status.
     pub(in crate::core) fn acknowledge(&mut self, name: &TaskName, uuid: UpdateId) {
         let Some(task) = self.tasks.get_mut(name) else { return };
         let is_first = task.status.queue.front().is_some_and(|first| first.uuid == Some(uuid));
@@ -121,7 +121,7 @@ impl Tasks {
         }
     }
 
-    /// A master knows this agent: it is told everything that waits.
+    /// Marks the first queued status of every task for sending.
     pub(in crate::core) fn say_everything(&mut self) {
         for (name, task) in &mut self.tasks {
             if task.status.queue.is_empty() {
@@ -134,7 +134,7 @@ impl Tasks {
         }
     }
 
-    /// What was not acknowledged in time is said again.
+    /// Marks the statuses whose retry timer has expired for sending.
     pub(super) fn retry_due(&mut self) {
         while let Some((at, name)) = self.retries.first().cloned() {
             if at > self.clock.elapsed {
@@ -145,7 +145,7 @@ impl Tasks {
         }
     }
 
-    /// The statuses to be sent now; only for a master that knows this agent.
+    /// Takes the statuses to send now and starts their retry timers. Call only while registered.
     pub(in crate::core) fn outgoing(&mut self) -> Vec<StatusUpdate> {
         let mut updates = Vec::new();
         let (now, held) = (self.clock.elapsed, &self.held.tasks);
@@ -168,7 +168,7 @@ impl Tasks {
         updates
     }
 
-    /// Without a session nothing is repeated: the next registration says everything.
+    /// Stops all retries when the session ends. The next registration resends everything.
     pub(in crate::core) fn hush(&mut self) {
         self.out.exits.clear();
         self.retries.clear();
@@ -178,10 +178,10 @@ impl Tasks {
     }
 }
 
-/// A name that no other status of this agent has.
+/// Returns a status UUID that is unique on this agent.
 fn uuid(nonce: u64, number: u64) -> UpdateId {
     let mut bytes = (u128::from(nonce) << 64 | u128::from(number)).to_be_bytes();
-    // The form of a UUID of version 8.
+    // Set the version (8) and variant bits.
     bytes[6] = (bytes[6] & 0x0f) | 0x80;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
     UpdateId(bytes)

@@ -1,6 +1,10 @@
 //! An agent without real processes, for benchmarks and simulations. It uses the real core and
-//! session. In a benchmark, checkpoints, volumes and tasks succeed at once. In a simulation,
-//! `ground.rs` stores checkpoints and volumes, and `processes.rs` runs the tasks.
+//! session. In a benchmark, checkpoints, volumes and tasks succeed immediately. A simulation adds:
+//!
+//! - `storage.rs`: a checkpoint and volume directories that survive restarts
+//! - `processes.rs`: simulated executors and tasks
+//!
+//! An emulated agent has no HTTP server and no custom executors.
 
 mod processes;
 mod storage;
@@ -33,40 +37,41 @@ use crate::core::tasks::event::{Clock, Run, Said, Start, TaskEvent, Word};
 use crate::session::Lines;
 use crate::startup::recovery;
 
-/// Inputs that may wait; there are many agents.
+/// Capacity of the input queue. It is small because one process runs many agents.
 const INPUTS_MAX: usize = 16;
 
-/// What an emulated agent tells of itself.
+/// An event that an emulated agent reports to its observer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Told {
-    /// A leading master knows it.
+    /// The agent registered with the leader.
     Registered,
-    /// Its session ended.
+    /// The agent lost its session.
     Lost,
-    /// This fence is on its disk.
+    /// This fence was checkpointed.
     Fenced(Fence),
-    /// The end of this order is on its disk.
+    /// This outcome was checkpointed.
     Ended(Settled),
-    /// It has told a master that all orders up to this one have ended.
+    /// The agent reported all orders up to this one to a master.
     Reported(Seq),
 }
 
-/// What tells an emulated agent from the others.
+/// The settings that differ between emulated agents.
 pub struct Place {
     /// Name shown to users.
     pub hostname: String,
-    /// Its address, where nobody needs to listen.
+    /// The advertised address. Nothing needs to listen on it.
     pub advertise: Address,
-    /// Its connections; several agents may share them.
+    /// The connection pool, which several agents may share.
     pub lines: Arc<Lines>,
-    /// Where it keeps what it must not forget; nowhere when none.
+    /// The simulated machine. With `None`, nothing is stored.
     pub home: Option<Home>,
 }
 
-/// Runs an emulated agent until `stop` turns true. `tell` is called with what happens to it.
+/// Runs an emulated agent until `stop` becomes true, passing its events to `observer`.
 ///
 /// # Errors
-/// When a master sends it away for good, or its disk fails; says why.
+///
+/// Returns the reason if a master rejects the agent permanently or its disk fails.
 pub async fn emulate(
     config: Arc<Config>,
     place: Place,
@@ -105,12 +110,13 @@ pub async fn emulate(
             reason = crate::exit_reason(&mut over) => Err(reason),
         }
     };
-    // The last way to the desk ends with the session. One task for both: there are many.
+    // The loop ends when the session drops the last handle. Both share one task because there are
+    // many agents.
     let (result, ()) = tokio::join!(Box::pin(session), desk.run(inbox));
     result
 }
 
-/// An agent that nobody has seen before and nobody will again.
+/// Creates the core of a new agent that stores nothing.
 fn fresh(config: &Config, info: AgentInfo) -> Core {
     let checkpoint_id = CheckpointId::parse(recovery::random_hex());
     let checkpoint_id = checkpoint_id.expect("hexadecimal digits are an id");
@@ -125,16 +131,16 @@ struct Desk<T> {
     ground: Option<Ground>,
     /// Only in a simulation; without it tasks start and end at once.
     runner: Option<Runner>,
-    /// Whether its disk failed: nothing may be told to anybody any more.
+    /// Whether the disk has failed, after which nothing may be sent.
     is_dead: bool,
     stream: Option<Stream>,
     is_registered: bool,
     state: watch::Sender<State>,
     masters: watch::Sender<Vec<String>>,
     begun: Instant,
-    /// What follows from what was just done.
+    /// Follow-up events produced by the current step.
     next: VecDeque<Event>,
-    /// Number of the last word of each executor.
+    /// The number of each executor's last event.
     words: BTreeMap<ExecutorName, u64>,
     tell: T,
 }
@@ -168,8 +174,8 @@ impl<T: Fn(Told) + Send> Desk<T> {
             let tick = self.core.next_tick().and_then(|at| self.begun.checked_add(at));
             let end = self.runner.as_ref().and_then(|runner| runner.processes.next_end());
             let tick = tick.into_iter().chain(end.map(|wait| Instant::now() + wait)).min();
-            // Every arm is cancel-safe: the channel loses nothing, time none, and a change of
-            // directories is done when its arm is.
+            // All arms are cancel-safe: a directory change takes effect only when its arm
+            // completes.
             let input = tokio::select! {
                 input = inbox.recv() => input,
                 done = changed(&mut self.ground) => match done {
@@ -211,7 +217,7 @@ impl<T: Fn(Told) + Send> Desk<T> {
                 let news = self.runner.as_mut().map(Runner::news).unwrap_or_default();
                 self.step(Event::Tasks(news));
             }
-            // It has no HTTP server that would ask.
+            // These are stale, or come only from the real agent's HTTP server and driver.
             Input::Received(..)
             | Input::Closed(_)
             | Input::Subscribe(..)
@@ -252,7 +258,7 @@ impl<T: Fn(Told) + Send> Desk<T> {
         }
     }
 
-    /// The process ends here, as a real one aborts. What was said before may still arrive.
+    /// Emulates an abort. Messages that were already sent may still arrive.
     fn die(&mut self, reason: String) {
         self.is_dead = true;
         self.ground = None;
@@ -277,7 +283,9 @@ impl<T: Fn(Told) + Send> Desk<T> {
                     (self.tell)(Told::Reported(upto));
                 }
                 if stream.outbox.try_send(message).is_err() {
-                    warn!("an emulated agent is not listened to");
+                    warn!(
+                        "the outbox of an emulated agent is full or closed; dropping the session"
+                    );
                     self.leave();
                     self.next.push_back(Event::Closed);
                 }
@@ -327,12 +335,12 @@ impl<T: Fn(Told) + Send> Desk<T> {
 
     fn signal(&self, signal: Signal) {
         if let Some(stream) = &self.stream {
-            // An error means that the stream ended meanwhile, which is an input of its own.
+            // An error means that the stream has ended, which arrives as a separate input.
             let _ended = stream.signals.send(signal);
         }
     }
 
-    /// What supervisors would say if everything went well.
+    /// Generates the events of a supervisor that always succeeds immediately.
     fn pretend(&mut self, run: Run) {
         match run {
             Run::Launch(start) => {
@@ -372,7 +380,7 @@ impl<T: Fn(Told) + Send> Desk<T> {
     }
 }
 
-/// Waits for a change of directories, where there are any.
+/// Waits for the next directory change to complete; never returns without storage.
 async fn changed(ground: &mut Option<Ground>) -> Result<Event, String> {
     match ground {
         Some(ground) => ground.done().await,

@@ -23,7 +23,7 @@ pub trait Processes: Send + Sync + 'static {
     fn terminate(&self, executor: &ExecutorName, task: Option<&TaskId>);
     /// Ends the executor and its tasks at once.
     fn destroy(&self, executor: &ExecutorName);
-    /// Everything that happened to the executor so far; none if a reboot took it.
+    /// Returns the executor's events so far, or `None` if it was lost in a reboot.
     fn history(&self, executor: &ExecutorName) -> Option<Vec<ProcessEvent>>;
     /// Time until the next process ends, if any is going to.
     fn next_end(&self) -> Option<Duration>;
@@ -32,11 +32,11 @@ pub trait Processes: Send + Sync + 'static {
 /// One entry in the history of a simulated executor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProcessEvent {
-    /// It took over these tasks.
+    /// The executor took over these tasks.
     Accepted(Vec<TaskId>),
     /// A task reached this state.
     Task(TaskId, TaskState),
-    /// It ended. Always the last entry.
+    /// The executor exited. Always the last entry.
     Ended,
 }
 
@@ -77,7 +77,7 @@ impl Runner {
         self.news().into_iter().chain(found).collect()
     }
 
-    /// Events that the core has not seen yet.
+    /// Returns the events that the core has not seen yet.
     pub(super) fn news(&mut self) -> Vec<TaskEvent> {
         let (mut events, now) = (Vec::new(), self.processes.now());
         self.seen.retain(|name, seen| {

@@ -1,6 +1,5 @@
-//! What an emulated agent stands on in a simulation: a checkpoint in a file that outlives it, and
-//! volume directories that take their time. Goes on at a start where they stand, as a real agent
-//! does. Must not know when either of them fails.
+//! The simulated storage of an emulated agent: a checkpoint file and volume directories with
+//! latency. The agent recovers from them as a real one does; the simulation injects the faults.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +22,7 @@ use crate::startup::progress::Progress;
 use crate::startup::recovery;
 use crate::storage::checkpoint::{Checkpoint, Start, Storage, Stored};
 
-/// What a simulation brings along for an agent, so that everything about it follows from a seed.
+/// The simulated machine of an agent. All its behaviour is determined by a seed.
 pub struct Home {
     pub(super) seed: u64,
     pub(super) processes: Arc<dyn Processes>,
@@ -33,11 +32,11 @@ pub struct Home {
 }
 
 impl Home {
-    /// Opens the checkpoint in `file`, or makes it there. What is left to chance follows from
-    /// `seed`.
+    /// Opens or creates the checkpoint in `file`. All randomness derives from `seed`.
     ///
     /// # Errors
-    /// When the file holds no checkpoint, or fails.
+    ///
+    /// Fails on an I/O error or if the file is not a checkpoint.
     pub fn open(
         seed: u64,
         file: impl Storage,
@@ -56,39 +55,40 @@ impl Home {
 
 /// Volume directories that outlive their agent.
 pub trait Directories: Send + Sync + 'static {
-    /// How long the next change takes.
+    /// Returns the duration of the next change.
     fn latency(&self) -> Duration;
-    /// Makes the directory of a volume for an order, durably, and gives its number. One that is
-    /// there stays.
+    /// Durably creates a volume's directory and returns its inode number. An existing one is kept.
     ///
     /// # Errors
-    /// The reason for the user; then nothing has changed.
+    ///
+    /// Returns the reason for the user. Nothing has changed in that case.
     fn make(&self, order: (Seq, Attempt), volume: &Resource) -> Result<u64, String>;
-    /// Takes the directory of a volume away, durably, if it is the one with this number.
+    /// Durably removes a volume's directory if it has this inode number.
     ///
     /// # Errors
-    /// When the machine has no power: the agent is no more.
+    ///
+    /// Fails if the machine has lost power, which ends the agent.
     fn remove(&self, volume: &Resource, number: Option<u64>) -> Result<(), String>;
-    /// Whether the volume's directory was made by an order after `seq`.
+    /// Returns whether the volume's directory was created by an order after `seq`.
     fn is_made_since(&self, volume: &Resource, seq: Seq) -> bool;
-    /// The number of the volume's directory, if it is there.
+    /// Returns the inode number of the volume's directory, if it exists.
     fn find(&self, volume: &Resource) -> Option<u64>;
 }
 
-/// What a checkpoint holds.
+/// A summary of a checkpoint, for a simulation's invariant checks.
 #[derive(Debug, Clone)]
 pub struct Held {
-    /// Whose it is.
+    /// The id of the work directory.
     pub checkpoint_id: CheckpointId,
-    /// The last order carried out.
+    /// The last executed order.
     pub applied_seq: Seq,
-    /// The last order carried out or begun.
+    /// The last order that was executed or started.
     pub begun_seq: Seq,
     /// The highest fence.
     pub fence: Option<Fence>,
-    /// Everything the agent has.
+    /// All resources with operations applied.
     pub total: Resources,
-    /// Ends of orders that no master has acknowledged.
+    /// The orders whose outcome no master has acknowledged.
     pub unacknowledged: Vec<(Seq, OperationId)>,
 }
 
@@ -96,7 +96,8 @@ impl Held {
     /// Reads a checkpoint that no agent has open.
     ///
     /// # Errors
-    /// When it is none.
+    ///
+    /// Fails if the file is not a readable checkpoint.
     pub fn read(file: impl Storage) -> Result<Self, String> {
         let nobody = || CheckpointId::parse("nobody").expect("letters are an id");
         let opened = Checkpoint::open_on(file, nobody).map_err(|failure| failure.to_string())?;
@@ -114,16 +115,16 @@ impl Held {
     }
 }
 
-/// The open checkpoint, and changes of directories in work.
+/// The open checkpoint and the directory changes in progress.
 pub(super) struct Ground {
     checkpoint: Checkpoint,
     directories: Arc<dyn Directories>,
-    /// What is asked for before another has ended goes on beside it.
+    /// Pending changes with their completion times. They run concurrently.
     steps: Vec<(Instant, VolumeStep)>,
 }
 
 impl Ground {
-    /// Opens what is there, or makes it: an agent that goes on.
+    /// Recovers a core from the simulated machine.
     pub(super) fn open(
         home: Home,
         info: AgentInfo,
@@ -160,7 +161,7 @@ impl Ground {
         Ok((Self { checkpoint, directories, steps: Vec::new() }, core))
     }
 
-    /// Makes rows durable, and says what of them the simulation wants to know.
+    /// Commits the writes and returns the events to report to the simulation.
     pub(super) fn store(&self, writes: &[Write]) -> Result<Vec<Told>, String> {
         self.checkpoint.commit(writes).map_err(|failure| failure.to_string())?;
         let told = writes.iter().filter_map(|row| match row {
@@ -171,13 +172,12 @@ impl Ground {
         Ok(told.collect())
     }
 
-    /// Begins a change of directories.
+    /// Starts a directory change.
     pub(super) fn begin(&mut self, step: VolumeStep) {
         self.steps.push((Instant::now() + self.directories.latency(), step));
     }
 
-    /// Waits for the end of a change; the error is the end of the agent. Loses nothing when it is
-    /// dropped.
+    /// Waits for the next change to complete. An error ends the agent. Cancel-safe.
     pub(super) async fn done(&mut self) -> Result<Event, String> {
         let first = self.steps.iter().enumerate().min_by_key(|(_, (at, _))| *at);
         let Some((place, at)) = first.map(|(place, (at, _))| (place, *at)) else {

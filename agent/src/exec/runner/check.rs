@@ -1,4 +1,4 @@
-//! Plans of checks and health checks (spec §1.9.1 `CheckInfo`, `HealthCheck`). Next: `plan.rs`.
+//! Translates a task's `CheckInfo` and `HealthCheck` into check plans.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use proto::mesos::v1::{check_info, health_check};
 
 use super::protocol::{CheckPlan, HealthPlan, Probe, Program};
 
-/// Whether a task is looked at, and how. `command` makes a program of a command.
+/// Returns the plans of a task's health check and check. `command` translates a `CommandInfo`.
 pub(super) fn plans(
     health: Option<&v1::HealthCheck>,
     check: Option<&v1::CheckInfo>,
@@ -81,7 +81,7 @@ fn port(port: Option<u32>) -> Result<u16, String> {
     u16::try_from(port).map_err(|_| format!("port {port} of the check is beyond 65535"))
 }
 
-/// What is no time counts as none.
+/// Converts seconds to a duration. Negative or non-finite values become zero.
 fn seconds(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! How much each volume holds, measured in the background from time to time: a volume is a
-//! directory, and nothing but its user keeps it to its size. Knows no tasks. Next: `gc.rs`.
+//! Measures the disk usage of each volume periodically on a background thread. A volume is a plain
+//! directory, so its size is reported but not enforced.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,45 +17,45 @@ use resources::resource::Resource;
 use crate::core::event::VolumeKey;
 use crate::storage::volumes::Volumes;
 
-/// From one measurement to the next.
+/// Time between measurements.
 const INTERVAL: Duration = Duration::from_secs(15);
-/// From a new volume to its first measurement.
+/// Maximum delay before measuring after the list of volumes changes.
 const INTERVAL_FIRST: Duration = Duration::from_secs(1);
-/// Entries of one volume that are looked at; beyond it the number is a lower bound.
+/// Maximum number of entries visited per volume. Beyond it the result is a lower bound.
 const ENTRIES_MAX: usize = 1_000_000;
-/// Entries after which others may have the disk for a moment.
+/// Number of entries after which the walk pauses to leave I/O for tasks.
 const ENTRIES_AT_ONCE: usize = 4_096;
 const PAUSE: Duration = Duration::from_millis(2);
 const BLOCK_BYTES: u64 = 512;
 const MEGABYTE: u64 = 1 << 20;
 
-/// What volumes hold.
+/// The disk usage of all volumes.
 pub(crate) type Usage = BTreeMap<VolumeKey, Used>;
 
-/// What one volume holds.
+/// The disk usage of one volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Used {
-    /// On the disk.
+    /// The allocated bytes.
     pub(crate) bytes: u64,
-    /// Its size.
+    /// The declared size of the volume.
     pub(crate) limit_bytes: u64,
-    /// Whether it may hold more than was counted.
+    /// Whether the walk stopped at `ENTRIES_MAX`.
     pub(crate) is_partial: bool,
 }
 
 impl Used {
-    /// Whether it holds more than it should.
+    /// Returns whether the volume exceeds its declared size.
     pub(crate) fn is_over(self) -> bool {
         self.bytes > self.limit_bytes
     }
 }
 
-/// Says which volumes there are.
+/// A handle to the measuring thread.
 #[derive(Debug)]
 pub(crate) struct Measured(mpsc::Sender<Vec<Resource>>);
 
 impl Measured {
-    /// These from now on.
+    /// Replaces the list of volumes to measure.
     pub(crate) fn set(&self, volumes: Vec<Resource>) {
         if self.0.send(volumes).is_err() {
             debug!("volumes are not measured any more");
@@ -63,7 +63,7 @@ impl Measured {
     }
 }
 
-/// Starts to measure. Ends by itself when nobody says any more which volumes there are.
+/// Starts the measuring thread, which exits when the handle is dropped.
 pub(crate) fn start(volumes: Volumes) -> std::io::Result<(Measured, watch::Receiver<Usage>)> {
     let (measured, wanted) = mpsc::channel();
     let (usage_tx, usage) = watch::channel(Usage::new());
@@ -117,8 +117,8 @@ struct Counter {
 }
 
 impl Counter {
-    /// Counts what is below a directory, on its own file system. Links are not followed; what
-    /// vanishes meanwhile counts for nothing.
+    /// Adds up a directory tree without crossing file systems or following links. Entries that
+    /// disappear during the walk are skipped.
     fn add(&mut self, root: &Path) {
         let Ok(device) = fs::symlink_metadata(root).map(|found| found.dev()) else { return };
         let mut folders = vec![root.to_owned()];
@@ -140,7 +140,7 @@ impl Counter {
                     self.bytes += bytes;
                     folders.push(entry.path());
                 } else {
-                    // A file of several names is shared among them.
+                    // Split a file's size among its hard links.
                     self.bytes += bytes / found.nlink().max(1);
                 }
             }

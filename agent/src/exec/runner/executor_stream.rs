@@ -1,5 +1,4 @@
-//! The streams of custom executors: what the core tells them, as events of the executor API
-//! (spec §5.7). Holds no decision. Next: `http/executor.rs`.
+//! Encodes the core's commands as executor API events and sends them to custom executors.
 
 use prost::Message as _;
 use tokio::sync::mpsc;
@@ -17,10 +16,10 @@ use super::plan::{Site, decode};
 use crate::core::tasks::event::Tell;
 use crate::core::tasks::row::ExecutorRow;
 
-/// Events that an executor may leave unread.
+/// Maximum number of unread events per executor.
 const EVENTS_MAX: usize = 1_024;
 
-/// The way to one executor.
+/// The event stream to one executor.
 #[derive(Debug)]
 pub(crate) struct Stream {
     events: mpsc::Sender<Event>,
@@ -30,7 +29,7 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// A stream, and where its events come out.
+    /// Creates a stream and the receiver of its events.
     pub(crate) fn new(
         executor: &resources::task::ExecutorName,
         agent: v1::AgentInfo,
@@ -41,20 +40,22 @@ impl Stream {
         (Self { events, agent, executor, framework }, out)
     }
 
-    /// Whether somebody is at the other end.
+    /// Returns whether the executor is still connected.
     pub(crate) fn is_open(&self) -> bool {
         !self.events.is_closed()
     }
 
-    /// Sends it. An executor that does not read loses its stream, and has to subscribe again.
+    /// Sends an event. If the queue is full or closed, the event is dropped with a warning.
     pub(super) fn tell(&self, tell: Tell, site: &Site) {
         match self.event(tell, site) {
             Ok(event) => {
                 if self.events.try_send(event).is_err() {
-                    warn!(executor = self.executor, "an executor does not read its events");
+                    warn!(executor = self.executor, "executor is not reading; event dropped");
                 }
             }
-            Err(reason) => warn!(executor = self.executor, reason, "an event cannot be told"),
+            Err(reason) => {
+                warn!(executor = self.executor, reason, "cannot encode an executor event")
+            }
         }
     }
 
@@ -134,7 +135,7 @@ fn wire_of(resources: &[Resource]) -> Vec<v1::Resource> {
     list_to_wire(resources, Format::Post)
 }
 
-/// A task as its executor gets it.
+/// Builds the `TaskInfo` that an executor receives.
 pub(crate) fn task_info(task: &TaskInfo, site: &Site) -> Result<v1::TaskInfo, String> {
     let wire = v1::TaskInfo::decode(task.wire.as_bytes());
     let wire = wire.map_err(|error| format!("task {}: {error}", task.task_id))?;

@@ -1,5 +1,5 @@
-//! Removes sandboxes of executors that ended long ago. Never follows a link, and takes mounts
-//! off: volumes are not a sandbox's, even where one leads to them (field report V05).
+//! Removes the sandboxes of executors that exited more than `--gc-delay` ago. It follows no links
+//! and unmounts first, so that it never deletes volume data (field report V05).
 
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -19,17 +19,17 @@ use super::protocol::WORDS;
 use super::volume::PRIVATE;
 use crate::storage::volumes::directory::{open_root, remove};
 
-/// Longest time between two looks.
+/// Maximum time between sweeps.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
-/// From one look to the next at least: an executor that ends sets one off.
+/// Minimum wait for a timed sweep. A change in the set of executors also triggers one.
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 
-/// Says which runs are not over.
+/// A handle to the garbage collection thread.
 #[derive(Debug)]
 pub(crate) struct Sweep(mpsc::Sender<BTreeSet<String>>);
 
 impl Sweep {
-    /// These from now on.
+    /// Replaces the set of live container ids.
     pub(crate) fn set(&self, live: BTreeSet<String>) {
         if self.0.send(live).is_err() {
             debug!("sandboxes are not removed any more");
@@ -37,12 +37,12 @@ impl Sweep {
     }
 }
 
-/// Starts to sweep. Ends by itself when nobody says any more which runs are not over.
+/// Starts the garbage collection thread, which exits when the handle is dropped.
 pub(crate) fn start(work_dir: &Path, delay: Duration) -> std::io::Result<Sweep> {
     let (sweep, known) = mpsc::channel();
     let work_dir = work_dir.to_owned();
     let run = move || {
-        // Nothing is known to be over before the first word.
+        // No sandbox is known to be unused until the first set arrives.
         let Ok(mut live) = known.recv() else { return };
         loop {
             let wait = sweep_once(&work_dir, delay, &live);
@@ -60,7 +60,7 @@ pub(crate) fn start(work_dir: &Path, delay: Duration) -> std::io::Result<Sweep> 
     Ok(Sweep(sweep))
 }
 
-/// Removes what is due; gives the time until the next is.
+/// Removes expired sandboxes and returns the time until the next one expires.
 fn sweep_once(work_dir: &Path, delay: Duration, live: &BTreeSet<String>) -> Duration {
     let mut next = INTERVAL_MAX;
     for sandbox in sandboxes(work_dir) {
@@ -96,7 +96,7 @@ fn close(sandbox: &Path) {
     }
 }
 
-/// Every run of every executor; links such as `latest` are none.
+/// Lists the sandboxes of all runs, excluding links such as `latest`.
 fn sandboxes(work_dir: &Path) -> Vec<PathBuf> {
     let mut level = vec![work_dir.join("slaves")];
     for below in ["", "frameworks", "", "executors", "", "runs", ""] {
@@ -119,7 +119,7 @@ fn age_of(path: &Path) -> Option<Duration> {
     SystemTime::now().duration_since(changed).ok()
 }
 
-/// Removes a directory with all that is in it.
+/// Unmounts everything below a directory and removes it recursively.
 fn clear(path: &Path) -> std::io::Result<()> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
     if fs::symlink_metadata(path).is_err() {
@@ -134,7 +134,7 @@ fn clear(path: &Path) -> std::io::Result<()> {
     remove(&parent, &CString::new(name.as_bytes())?)
 }
 
-/// Folders that hold nothing any more go with their last run; one that holds something stays.
+/// Removes the `latest` link and the parent directories that have become empty.
 fn forget_parents(sandbox: &Path) {
     let Some(runs) = sandbox.parent() else { return };
     if fs::read_link(runs.join("latest")).is_ok_and(|newest| newest == sandbox) {

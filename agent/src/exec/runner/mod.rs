@@ -1,8 +1,17 @@
-//! The shell's part of running tasks: starts supervisors, listens to them, and speaks to custom
-//! executors. Decides nothing: the core says what to do, and hears what came of it. Next:
-//! `runner/job.rs` (what supervisors are told), `runner/plan.rs` (from a framework's messages),
-//! `runner/attend.rs` (one task of the runtime per executor), `runner/gc.rs` (old sandboxes),
-//! `runner/volume.rs` (access to volumes), `runner/token.rs` (executor authentication).
+//! Executes the core's executor actions: starts supervisors, forwards their events to the core, and
+//! sends events to custom executors. All decisions are the core's.
+//!
+//! - `plan.rs`, `check.rs`: translate a framework's messages into plans for a supervisor
+//! - `protocol.rs`: the messages and files shared with supervisors
+//! - `monitor.rs`: one async task per executor
+//! - `executor_stream.rs`: the event streams of custom executors
+//! - `token.rs`: executor authentication
+//! - `volume.rs`: ownership and permissions of volumes
+//! - `process.rs`: reads `/proc` and kills processes
+//! - `gc.rs`: removes old sandboxes
+//! - `disk_usage.rs`: measures volumes
+//!
+//! Only local files can be fetched, and a container path must be a single name.
 
 mod check;
 pub(crate) mod disk_usage;
@@ -38,23 +47,23 @@ use crate::core::tasks::event::{Run, Start, TaskEvent, Tell};
 use crate::core::tasks::row::{ExecutorKind, ExecutorRow};
 use crate::driver::Events;
 
-/// What a supervisor is started with.
+/// The command that starts a supervisor.
 #[derive(Debug, Clone)]
 pub(crate) struct Program {
-    /// The file.
+    /// The executable.
     pub(crate) path: PathBuf,
     /// Its arguments.
     pub(crate) arguments: Vec<String>,
 }
 
 impl Program {
-    /// This program itself, also when its file was replaced since.
+    /// Returns the running executable, even if its file has since been replaced.
     pub(crate) fn own() -> Self {
         Self { path: PathBuf::from("/proc/self/exe"), arguments: vec!["supervise".to_owned()] }
     }
 }
 
-/// Everything that runs for the agent.
+/// The connections to all supervisors and custom executors.
 #[derive(Debug)]
 pub(crate) struct Runner {
     runtime: Runtime,
@@ -71,12 +80,12 @@ impl Runner {
         Self { runtime, events, program, site, executors, streams }
     }
 
-    /// Tasks are launched under the agent's name.
+    /// Sets the agent id used in sandbox paths and task environments.
     pub(crate) fn set_agent_id(&mut self, agent_id: &str) {
         agent_id.clone_into(&mut self.site.agent_id);
     }
 
-    /// Does what the core says.
+    /// Executes an action of the core.
     pub(crate) fn run(&mut self, run: Run, core: &Core) {
         match run {
             Run::Launch(start) => self.launch(*start),
@@ -109,7 +118,7 @@ impl Runner {
                     stream.tell(tell, &self.site);
                 }
             }
-            // The driver's own.
+            // The driver handles this one.
             Run::Retired => {}
         }
     }
@@ -182,12 +191,12 @@ impl Runner {
         }
     }
 
-    /// A custom executor opened a stream, which takes the place of an earlier one.
+    /// Registers a custom executor's stream, replacing any earlier one.
     pub(crate) fn open_stream(&mut self, name: ExecutorName, stream: executor_stream::Stream) {
         self.streams.insert(name, stream);
     }
 
-    /// Whether a custom executor has a stream.
+    /// Returns whether a custom executor has an open stream.
     pub(crate) fn has_stream(&self, name: &ExecutorName) -> bool {
         self.streams.get(name).is_some_and(executor_stream::Stream::is_open)
     }
@@ -200,7 +209,7 @@ impl Runner {
         }
     }
 
-    /// The folder of the files of this executor's runs.
+    /// Returns the sandbox of this run of the executor.
     pub(crate) fn sandbox(&self, name: &ExecutorName, row: &ExecutorRow) -> PathBuf {
         let (framework, executor) = (name.framework_id.as_str(), name.executor_id.as_str());
         let site = &self.site;
@@ -213,7 +222,7 @@ fn find<'c>(core: &'c Core, name: &ExecutorName) -> Option<&'c ExecutorRow> {
     core.executors().find(|(of, _)| *of == name).map(|(_, row)| row)
 }
 
-/// Whether a task that has started uses this volume.
+/// Returns whether a started task uses this volume.
 fn is_in_use(core: &Core, volume: &Resource) -> bool {
     let key = VolumeKey::of(volume);
     core.tasks().any(|(_, row, status)| {
@@ -252,7 +261,7 @@ fn random_uuid() -> [u8; 16] {
     bytes
 }
 
-/// Whether an executor speaks for itself.
+/// Returns whether this is a custom executor.
 pub(crate) fn is_custom(row: &ExecutorRow) -> bool {
     row.kind == ExecutorKind::Custom
 }

@@ -1,6 +1,5 @@
-//! One executor, from its start or from the restart of the agent to its end: starts its
-//! supervisor, hands orders on, and passes its words to the core. Nothing is lost when this ends
-//! with the agent: the words stand in a file. Next: `runner/tell.rs`.
+//! Monitors one executor: starts or recovers its supervisor, forwards orders to it, and forwards
+//! its events to the core. The events are in a file, so an agent restart loses none.
 
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -35,24 +34,24 @@ use crate::storage::failpoint;
 /// Pause after a thread could not be started.
 const THREAD_RETRY: Duration = Duration::from_secs(1);
 
-/// Looks after one executor.
+/// The async task that monitors one executor.
 pub(super) struct Attendant {
     pub(super) name: ExecutorName,
     pub(super) row: ExecutorRow,
-    /// Directory of the run.
+    /// The run directory.
     pub(super) run: PathBuf,
     pub(super) boot_id: String,
     pub(super) program: Program,
     /// `host:port` of the agent.
     pub(super) endpoint: String,
-    /// Last word that the core has.
+    /// The number of the last event forwarded to the core.
     pub(super) heard: u64,
     pub(super) orders: mpsc::UnboundedReceiver<JobOrder>,
     pub(super) events: Events,
 }
 
 impl Attendant {
-    /// Starts the supervisor, and stays with it.
+    /// Starts the supervisor and monitors it until it exits.
     pub(super) async fn launch(mut self, job: Job) {
         let (run, program) = (self.run.clone(), self.program.clone());
         let begun = spawn_blocking(move || begin(&run, &program, job)).await;
@@ -70,7 +69,7 @@ impl Attendant {
         }
     }
 
-    /// Finds out what became of an executor of an earlier run of the agent.
+    /// Recovers an executor of an earlier run of the agent.
     pub(super) async fn find(mut self) {
         let (run, boot_id) = (self.run.clone(), self.boot_id.clone());
         let claim = spawn_blocking(move || {
@@ -96,7 +95,8 @@ impl Attendant {
                 (stream, proof)
             }
             Err(error) => {
-                error!(executor = %self.name, %error, "the run of an executor cannot be read");
+                error!(executor = %self.name, %error, "cannot read the executor's run directory");
+                // Kill first: reporting the loss frees the executor's volumes for other tasks.
                 self.kill_leftovers(None).await;
                 self.events.send(TaskEvent::Found(self.name, Found::Vanished)).await;
                 return;
@@ -106,7 +106,7 @@ impl Attendant {
             (Some(stream), proof) => {
                 self.pass_on().await;
                 self.events.send(TaskEvent::Found(self.name.clone(), Found::Alive)).await;
-                info!(executor = %self.name, "executor found again");
+                info!(executor = %self.name, "executor recovered");
                 self.stay(stream, None, proof.version).await;
             }
             (None, proof) => {
@@ -120,8 +120,8 @@ impl Attendant {
         }
     }
 
-    /// Hands orders to the supervisor and its words to the core until it ends. Cancel-safe: a
-    /// byte that is read says only that there are words, and an order is written as a whole.
+    /// Forwards orders and events until the supervisor exits. Cancel-safe: a byte on the socket
+    /// only signals new events, and each order is written whole.
     async fn stay(&mut self, stream: UnixStream, child: Option<Child>, version: u32) {
         let session = child.as_ref().and_then(Child::id);
         let (mut reader, mut writer) = stream.into_split();
@@ -136,7 +136,7 @@ impl Attendant {
                     }
                 }
                 order = self.orders.recv() => {
-                    // The agent stops, and the executor runs on.
+                    // The agent is stopping; the executor keeps running.
                     let Some(order) = order else { return };
                     if let JobOrder::Add(plans) = &order
                         && version < PROOF_VERSION
@@ -146,7 +146,7 @@ impl Attendant {
                     }
                     let Ok(frame) = framed(&order) else { continue };
                     if writer.write_all(&frame).await.is_err() {
-                        debug!(executor = %self.name, "the supervisor takes no orders any more");
+                        debug!(executor = %self.name, "cannot send an order to the supervisor");
                     }
                 }
             }
@@ -155,9 +155,9 @@ impl Attendant {
         if let Some(mut child) = child
             && let Err(error) = child.wait().await
         {
-            debug!(%error, "the supervisor was not waited for");
+            debug!(%error, "cannot wait for the supervisor");
         }
-        // A word may have come between the last look and the end.
+        // An event may have been logged between the last read and the exit.
         if !has_ended && !self.pass_on().await {
             let run = self.run.clone();
             let supervisor = match spawn_blocking(move || Claim::settle(&run)).await {
@@ -196,13 +196,13 @@ impl Attendant {
         }
     }
 
-    /// Passes on the words that the core does not have; true after the last one of all.
+    /// Forwards new events to the core. Returns true after the final event.
     async fn pass_on(&mut self) -> bool {
         let (run, heard) = (self.run.clone(), self.heard);
         let records = match words_after(&run, heard) {
             Ok(records) => records,
             Err(error) => {
-                error!(executor = %self.name, %error, "the words of a supervisor are unreadable");
+                error!(executor = %self.name, %error, "cannot read the supervisor's event log");
                 return false;
             }
         };
@@ -270,7 +270,7 @@ impl Attendant {
     }
 }
 
-/// Where a task runs, for service discovery.
+/// Builds the container status, whose address is used for service discovery.
 pub(super) fn container_status(
     container: &str,
     endpoint: &str,
@@ -309,7 +309,7 @@ fn check_status(finding: &Finding) -> v1::CheckStatusInfo {
     }
 }
 
-/// Makes the directory of the run and starts its supervisor, with the job on its way.
+/// Creates the run directory, starts the supervisor and sends it the job.
 fn begin(run: &Path, program: &Program, job: Job) -> io::Result<(Child, UnixStream)> {
     use std::io::Write as _;
     protocol::make_run_directory(run)?;
@@ -318,8 +318,8 @@ fn begin(run: &Path, program: &Program, job: Job) -> io::Result<(Child, UnixStre
     let mut command = Command::new(&program.path);
     command.arg0("holdfast").args(&program.arguments).stdin(Stdio::from(OwnedFd::from(theirs)));
     command.stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(false);
-    // Whatever the agent was started with is not for what outlives it. Its own files are marked
-    // so already; the standard streams of the supervisor are made after that.
+    // The supervisor outlives the agent and must not keep inherited descriptors open. The agent's
+    // own files are already close-on-exec, and the child's standard streams are set up afterwards.
     close_fds::set_fds_cloexec_threadsafe(3, &[]);
     let child = command.spawn()?;
     failpoint::pass("a supervisor is started");
@@ -328,25 +328,25 @@ fn begin(run: &Path, program: &Program, job: Job) -> io::Result<(Child, UnixStre
     Ok((child, UnixStream::from_std(ours)?))
 }
 
-/// Whether the process that wrote the proof is still that process.
+/// Returns whether the claiming process is still running and its pid was not reused.
 fn claim_stands(proof: &Proof) -> bool {
     process::started(proof.pid) == Some(proof.started)
 }
 
-/// A proof that names nobody here.
+/// Returns a placeholder claim that matches no process of this boot.
 fn proof_of_another_boot() -> Proof {
     Proof { version: 0, pid: 0, started: 0, boot_id: String::new() }
 }
 
-/// The socket of a supervisor; none when it has just ended. The path may be longer than a
-/// socket's address: it is reached through the descriptor of its directory.
+/// Connects to a supervisor's socket; `None` if it has exited. The path may exceed the length limit
+/// of a socket address, so it goes through the directory's descriptor.
 fn open(run: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
     let directory = std::fs::File::open(run)?;
     let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
     match std::os::unix::net::UnixStream::connect(path) {
         Ok(stream) => Ok(Some(stream)),
         Err(error) => {
-            debug!(%error, run = %run.display(), "no supervisor answers");
+            debug!(%error, run = %run.display(), "cannot connect to the supervisor");
             Ok(None)
         }
     }
@@ -378,13 +378,13 @@ fn kill_leftovers(supervisor: Option<(u32, Option<u64>)>, container: &str) {
     });
 }
 
-/// Does something that may wait for long on a thread of its own, which the end of the runtime
-/// does not wait for. False when it panicked.
+/// Runs blocking work on a detached thread, which runtime shutdown does not wait for. Returns false
+/// if the thread could not start or panicked.
 async fn apart(work: impl FnOnce() + Send + 'static) -> bool {
     let (done_tx, done) = oneshot::channel();
     let spawned = std::thread::Builder::new().spawn(move || {
         work();
-        // An error means that the agent ends.
+        // An error means that the agent is stopping.
         let _unheard = done_tx.send(());
     });
     spawned.is_ok() && done.await.is_ok()

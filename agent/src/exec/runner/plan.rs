@@ -1,6 +1,5 @@
-//! Makes plans for a supervisor from the messages of a framework: the only place where the
-//! agent looks into `TaskInfo` and `ExecutorInfo`. Pure; starts nothing. Next:
-//! `runner/attend.rs`.
+//! Translates a framework's `TaskInfo` and `ExecutorInfo` into plans for a supervisor. Starts no
+//! process.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,27 +25,27 @@ use crate::core::tasks::event::{Facts, Start};
 use crate::core::tasks::row::{ExecutorKind, Traits};
 use crate::storage::volumes::Volumes;
 
-/// Time that Mesos gives a command to end when its task says nothing.
+/// Mesos' default grace period for a task without a kill policy.
 const KILL_GRACE: Duration = Duration::from_secs(3);
-/// What executors are told of the agent's way to come back.
+/// The value of `MESOS_RECOVERY_TIMEOUT`: how long executors wait for a restarting agent.
 const RECOVERY_TIMEOUT: &str = "15mins";
 
-/// What all plans of an agent share.
+/// The agent-wide inputs of all plans.
 #[derive(Debug, Clone)]
 pub(crate) struct Site {
     /// The work directory.
     pub(crate) work_dir: PathBuf,
-    /// Boot of the machine.
+    /// The host's boot id.
     pub(crate) boot_id: String,
     /// `host:port` of the executor API.
     pub(crate) endpoint: String,
     /// The agent's id.
     pub(crate) agent_id: String,
-    /// Time that executors have to end.
+    /// The default shutdown grace period of executors.
     pub(crate) shutdown_grace: Duration,
-    /// Time that executors have to come back to a restarted agent.
+    /// Time for executors to resubscribe after an agent restart.
     pub(crate) return_time: Duration,
-    /// Where volumes are.
+    /// The volume directories.
     pub(crate) volumes: Volumes,
     /// Variables that every process starts with.
     pub(crate) environment: BTreeMap<String, String>,
@@ -54,12 +53,12 @@ pub(crate) struct Site {
     pub(crate) tokens: Option<Arc<Tokens>>,
 }
 
-/// Directory of the files of a run.
+/// Returns the directory that holds a run's claim, event log and socket.
 pub(crate) fn run_directory(work_dir: &Path, container: &str) -> PathBuf {
     work_dir.join("meta/runs").join(container)
 }
 
-/// The folder of the runs of an executor; each one's sandbox is in it.
+/// Returns the directory that holds the sandboxes of an executor's runs.
 pub(crate) fn runs_directory(
     work_dir: &Path,
     agent_id: &str,
@@ -70,7 +69,7 @@ pub(crate) fn runs_directory(
     slaves.join("frameworks").join(framework_id).join("executors").join(executor_id).join("runs")
 }
 
-/// What the core decides by in a launch.
+/// Decodes the fields of a launch that the core needs.
 pub(crate) fn facts(launch: &Launch) -> Facts {
     let executor = launch.executor.as_ref();
     let executor = executor.map(|info| decode::<v1::ExecutorInfo>(&info.wire).unwrap_or_default());
@@ -83,7 +82,7 @@ pub(crate) fn facts(launch: &Launch) -> Facts {
     Facts { traits: traits(&launch.framework), kind, shutdown_grace: grace.map(|g| duration(&g)) }
 }
 
-/// What the core decides by in a framework's info.
+/// Decodes the fields of a `FrameworkInfo` that the core needs.
 pub(crate) fn traits(framework: &Opaque) -> Traits {
     let info = decode::<v1::FrameworkInfo>(framework).unwrap_or_default();
     Traits {
@@ -104,7 +103,7 @@ pub(super) fn duration(info: &v1::DurationInfo) -> Duration {
     Duration::from_nanos(u64::try_from(info.nanoseconds).unwrap_or_default())
 }
 
-/// The plan of a whole executor.
+/// Builds the plan of an executor and its initial tasks.
 pub(crate) fn job(site: &Site, start: &Start) -> Result<Job, String> {
     let Start { name, row, framework, tasks, unshared } = start;
     let framework: v1::FrameworkInfo = decode(framework)?;
@@ -174,7 +173,7 @@ impl Planner<'_> {
         add("MESOS_CHECKPOINT", u8::from(is_checkpointing).to_string());
         if is_checkpointing {
             add("MESOS_RECOVERY_TIMEOUT", RECOVERY_TIMEOUT.to_owned());
-            // One that pauses longer between two attempts would come too late.
+            // An executor with a longer backoff would miss the reregistration timeout.
             add("MESOS_SUBSCRIPTION_BACKOFF_MAX", text_of(self.site.return_time));
         }
         if let Some(tokens) = &self.site.tokens {
@@ -310,13 +309,13 @@ pub(super) fn check_forwarded(task: &TaskInfo) -> Result<(), String> {
     unsupported::task(&decode(&task.wire)?, RunBy::Executor).map_err(|error| error.to_string())
 }
 
-/// A place of one name below the directory.
+/// Joins `path` to the directory. It must be a single name, so that it cannot escape.
 fn below(directory: &Path, path: &str) -> Result<PathBuf, String> {
     let is_plain = !path.is_empty() && !path.contains('/') && path != "." && path != "..";
     if is_plain {
         Ok(directory.join(path))
     } else {
-        Err(format!("container path '{path}' is no single name"))
+        Err(format!("container path '{path}' must be a single name"))
     }
 }
 
@@ -375,7 +374,7 @@ fn file(uri: &v1::command_info::Uri) -> Result<FilePlan, String> {
     Ok(FilePlan { source, name, is_executable, is_extracted: uri.extract() && !is_executable })
 }
 
-/// A duration as Mesos writes it.
+/// Formats a duration as Mesos does.
 fn text_of(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     for (unit, nanos_each) in [("secs", 1_000_000_000), ("ms", 1_000_000), ("us", 1_000)] {
@@ -386,7 +385,7 @@ fn text_of(duration: Duration) -> String {
     format!("{nanos}ns")
 }
 
-/// The plans of one more group of an executor.
+/// Builds the plans of an additional task group.
 pub(crate) fn more_tasks(site: &Site, start: &Start) -> Result<Vec<TaskPlan>, String> {
     job(site, start).map(|job| job.tasks)
 }

@@ -1,4 +1,4 @@
-//! What `/proc` tells of other processes. Next: `runner/attend.rs`.
+//! Reads process information from `/proc`, and kills processes reliably.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
 
-/// Pauses between two looks for processes that are to be gone: a process that waits for its disk
-/// ends only when that answers.
+/// Backoff bounds while waiting for killed processes. A process blocked on I/O exits only when the
+/// I/O completes.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// When a process was started, in ticks since the boot; none when there is no such process.
+/// Returns a process's start time in clock ticks since boot, or `None` if it does not exist.
 pub(crate) fn started(pid: u32) -> Option<u64> {
     stat(pid)?.get(19)?.parse().ok()
 }
 
-/// Session of a process.
+/// Returns the session id of a process.
 pub(crate) fn session(pid: u32) -> Option<u32> {
     stat(pid)?.get(3)?.parse().ok()
 }
@@ -60,8 +60,8 @@ pub(crate) fn has_variable(pid: u32, variable: &str) -> bool {
     environment.split(|byte| *byte == 0).any(|found| found == variable.as_bytes())
 }
 
-/// Whether a process can still do something. A zombie cannot, unless only its main thread has
-/// ended: the kernel shows the state of that thread.
+/// Returns whether a process can still run. A zombie cannot, unless only its main thread has
+/// exited: the kernel shows the state of that thread.
 pub(crate) fn is_alive(pid: u32) -> bool {
     let Some(fields) = stat(pid) else { return false };
     let is_zombie = fields.first().is_some_and(|state| matches!(state.as_str(), "Z" | "X"));
@@ -73,14 +73,14 @@ pub(crate) fn pid_of(pid: u32) -> Option<Pid> {
     Pid::from_raw(i32::try_from(pid).ok()?)
 }
 
-/// Sends SIGKILL; a process that is gone needs none.
+/// Sends SIGKILL, ignoring a process that has already exited.
 pub(crate) fn kill(pid: u32) {
     if let Some(pid) = pid_of(pid) {
         let _gone = rustix::process::kill_process(pid, Signal::KILL);
     }
 }
 
-/// Growing pauses between two looks for processes that were killed.
+/// Exponential backoff between polls for killed processes.
 #[derive(Debug, Default)]
 pub(crate) struct Backoff(Duration);
 
@@ -91,8 +91,8 @@ impl Backoff {
     }
 }
 
-/// Kills what `find` finds and waits until all of it is gone, however long that takes: as long as
-/// a process is there, it may write to a volume that is given to somebody else.
+/// Kills the processes that `find` returns and waits until all are gone, without a timeout: a
+/// surviving process could write to a volume that is handed to another task.
 pub(crate) fn kill_until_gone(find: impl Fn() -> Vec<u32>) {
     let mut backoff = Backoff::default();
     // A dying process may no longer be found: it loses its parent and its environment first.
@@ -108,21 +108,21 @@ pub(crate) fn kill_until_gone(find: impl Fn() -> Vec<u32>) {
     }
 }
 
-/// What processes take.
+/// The resource usage of one or more processes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Taken {
-    /// How many they are.
+    /// The number of processes.
     pub(crate) processes: u64,
-    /// Time of the processor for their own code.
+    /// CPU time in user mode.
     pub(crate) user: Duration,
-    /// The same for the kernel's on their behalf.
+    /// CPU time in kernel mode.
     pub(crate) system: Duration,
-    /// Memory that they have in RAM.
+    /// The resident set size.
     pub(crate) resident_bytes: u64,
 }
 
 impl Taken {
-    /// Adds what others take.
+    /// Adds the usage of other processes.
     pub(crate) fn add(&mut self, other: Self) {
         self.processes += other.processes;
         self.user += other.user;
@@ -131,7 +131,7 @@ impl Taken {
     }
 }
 
-/// The session of a process, and what it takes.
+/// Returns the session id and resource usage of a process.
 pub(crate) fn taken(pid: u32) -> Option<(u32, Taken)> {
     let fields = stat(pid)?;
     let number = |at: usize| -> Option<u64> { fields.get(at)?.parse().ok() };
@@ -146,7 +146,7 @@ pub(crate) fn taken(pid: u32) -> Option<(u32, Taken)> {
     Some((fields.get(3)?.parse().ok()?, taken))
 }
 
-/// The fields of `/proc/PID/stat` behind the name, which may hold any bytes.
+/// Returns the fields of `/proc/PID/stat` after the name, which may contain any bytes.
 fn stat(pid: u32) -> Option<Vec<String>> {
     let bytes = fs::read(format!("/proc/{pid}/stat")).ok()?;
     let rest = str::from_utf8(bytes.rsplit(|byte| *byte == b')').next()?).ok()?;
@@ -165,7 +165,7 @@ mod tests {
 
     use super::*;
 
-    /// One that has ended and was not waited for has a number, and nothing to be killed.
+    /// A zombie still has a pid, but counts as gone.
     #[test]
     fn killed_until_gone_and_no_longer() {
         let mut child = Command::new("sleep").arg("1000").spawn().unwrap();

@@ -1,18 +1,16 @@
-//! What an agent and the supervisor of an executor tell each other, and the files of one run of
-//! an executor. Both ends may be of different versions of this program: fields are only added,
-//! each with a default. Must not know cores or processes. Next: `runner/plan.rs`.
+//! The messages and files that the agent shares with a supervisor. The two may be different builds,
+//! so fields may only be added, each with a default.
 //!
 //! Files in `<work dir>/meta/runs/<container>/`:
 //!
-//! | file | what |
-//! |---|---|
-//! | `proof` | who the supervisor is, before anything starts; or `void`, by an agent |
-//! | `words` | what the supervisor says, from number 1: length (4 bytes, big end first), record |
-//! | `s` | socket: the agent sends orders, the supervisor one byte per new words |
+//! - `proof`: the claim. Either the supervisor's identity, written before any task starts, or
+//!   `void`, written by a recovering agent.
+//! - `words`: the event log. Records are numbered from 1, each with a 4-byte big-endian length.
+//! - `s`: a socket. The agent sends orders; the supervisor sends one byte after new events.
 //!
-//! `proof` is made once and under its name only when it is durable: whoever comes second, the
-//! supervisor or the agent, sees that the other was first. Records and orders are MessagePack
-//! with field names.
+//! The claim is created once, by linking a synced file into place, so exactly one of supervisor and
+//! agent wins. A task is therefore never both started and reported as never started. Records and
+//! orders are MessagePack with field names.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -26,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use resources::task::{StatusReason, TaskState};
 
-/// Names of the files of a run.
+/// File names in a run directory.
 pub(crate) const PROOF: &str = "proof";
 pub(crate) const WORDS: &str = "words";
 pub(crate) const SOCKET: &str = "s";
@@ -35,47 +33,47 @@ pub(crate) const TASKS: &str = "tasks";
 /// The version in the supervisor's proof file. Version 1 knows only the users in `/etc/passwd`,
 /// runs the tasks of others as root, and fetches as root.
 pub(crate) const PROOF_VERSION: u32 = 2;
-/// What stands in a proof that no supervisor wrote.
+/// The content of a claim written by the agent.
 const VOID: &str = "void";
-/// Longest frame, both ways: the plans of one group of tasks.
+/// Maximum frame size in both directions. The largest frame holds the plans of one task group.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// From the agent to the supervisor.
+/// A message from the agent to the supervisor.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum JobOrder {
-    /// The first one.
+    /// The first message.
     Begin(Box<Job>),
-    /// One more group of tasks.
+    /// Start another task group.
     Add(Vec<TaskPlan>),
-    /// End a task, within the time given or that of its plan.
+    /// Kill a task.
     Kill {
-        /// Which.
+        /// The task to kill.
         task_id: String,
-        /// Until it is killed.
+        /// Time between SIGTERM and SIGKILL; `None` uses the task's plan.
         grace: Option<Duration>,
     },
-    /// End all tasks, each within its time, then itself.
+    /// Kill all tasks, each with its grace period, then exit.
     ShutDown,
-    /// End everything at once, without a word on any task.
+    /// Kill everything immediately, without reporting task statuses.
     Destroy,
-    /// The first one from a supervisor to a keeper; never sent by an agent.
+    /// The first message from a supervisor to a keeper. The agent never sends it.
     Keep,
 }
 
-/// What a supervisor is for.
+/// The description of the executor that a supervisor runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Job {
-    /// Directory of the files above.
+    /// The run directory.
     pub(crate) run: PathBuf,
-    /// Link that is to lead to the sandbox.
+    /// The `latest` link, which must point to the sandbox.
     pub(crate) latest: PathBuf,
     /// The executor's sandbox.
     pub(crate) sandbox: PathBuf,
-    /// Boot of the machine.
+    /// The host's boot id.
     pub(crate) boot_id: String,
-    /// A program that runs the tasks itself; none when the supervisor does.
+    /// The custom executor; `None` if the supervisor runs the tasks itself.
     pub(crate) executor: Option<ProcessPlan>,
-    /// The tasks to begin with.
+    /// The initial tasks.
     pub(crate) tasks: Vec<TaskPlan>,
     /// Set for a DEFAULT executor.
     #[serde(default)]
@@ -96,17 +94,17 @@ pub(crate) struct GroupPlan {
 /// A process to be run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ProcessPlan {
-    /// What is run.
+    /// The command.
     pub(crate) program: Program,
-    /// Its whole environment.
+    /// The complete environment; nothing is inherited.
     pub(crate) environment: BTreeMap<String, String>,
-    /// Where it runs, and where `stdout` and `stderr` are.
+    /// The working directory, which also holds `stdout` and `stderr`.
     pub(crate) directory: PathBuf,
     /// The user to run as; none if the name is empty, which fails the launch.
     pub(crate) user: Option<String>,
-    /// What it finds below its directory.
+    /// The volumes to link into the directory.
     pub(crate) volumes: Vec<VolumePlan>,
-    /// Files that it is given.
+    /// The files to fetch into the directory.
     pub(crate) files: Vec<FilePlan>,
 }
 
@@ -115,16 +113,16 @@ pub(crate) struct ProcessPlan {
 pub(crate) enum Program {
     /// A line for the shell.
     Shell(String),
-    /// A program with all of its arguments, the name that it is called by first.
+    /// An executable and its arguments, including `argv[0]`.
     Exec(String, Vec<String>),
 }
 
-/// A directory at a place in the sandbox.
+/// A volume and its location in the sandbox.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct VolumePlan {
-    /// What is to be found there.
+    /// The volume's directory.
     pub(crate) source: PathBuf,
-    /// Below the directory of the process.
+    /// The path of the link in the sandbox.
     pub(crate) target: PathBuf,
     /// Whether it may only be read.
     pub(crate) is_read_only: bool,
@@ -138,140 +136,140 @@ pub(crate) struct VolumePlan {
 /// A file that is copied into the sandbox.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct FilePlan {
-    /// From where.
+    /// The local source path.
     pub(crate) source: PathBuf,
-    /// Its name there.
+    /// The file name in the sandbox.
     pub(crate) name: String,
-    /// Whether it is a program.
+    /// Whether to make it executable.
     pub(crate) is_executable: bool,
-    /// Whether it is taken apart when it is an archive.
+    /// Whether to extract it if it is an archive.
     pub(crate) is_extracted: bool,
 }
 
 /// A task that the supervisor runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TaskPlan {
-    /// Its id.
+    /// The task id.
     pub(crate) task_id: String,
-    /// Its process.
+    /// The task's process.
     pub(crate) process: ProcessPlan,
-    /// From the order to end until it is killed.
+    /// Time between SIGTERM and SIGKILL.
     pub(crate) kill_grace: Duration,
-    /// Longest time that it may run.
+    /// The task's `max_completion_time`.
     pub(crate) time_max: Option<Duration>,
-    /// Whether its framework knows `TASK_KILLING`.
+    /// Whether the framework has the `TASK_KILLING_STATE` capability.
     pub(crate) says_killing: bool,
-    /// Checks of it.
+    /// The task's check and health check.
     #[serde(default)]
     pub(crate) checks: Vec<CheckPlan>,
 }
 
-/// Something that is looked at again and again.
+/// A periodic check or health check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct CheckPlan {
-    /// How.
+    /// The probe to run.
     pub(crate) probe: Probe,
-    /// Until the first time.
+    /// The delay before the first probe.
     pub(crate) delay: Duration,
-    /// From one time to the next.
+    /// The time between probes.
     pub(crate) interval: Duration,
-    /// Until it counts as failed.
+    /// The time after which a probe counts as failed.
     pub(crate) timeout: Duration,
-    /// What its failure means; none for a check that is only reported.
+    /// The health policy; `None` for a check whose result is only reported.
     pub(crate) health: Option<HealthPlan>,
 }
 
-/// What a health check does to its task.
+/// The failure policy of a health check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct HealthPlan {
-    /// Failures in a row that end the task.
+    /// The number of consecutive failures that kills the task; 0 never does.
     pub(crate) failures_max: u32,
     /// Time from the start during which failures do not count.
     pub(crate) grace: Duration,
 }
 
-/// How a task is looked at.
+/// The method of a check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Probe {
-    /// A command that ends with 0.
+    /// A command that must exit with 0.
     Command(Program, BTreeMap<String, String>),
-    /// A port that takes connections.
+    /// A port that must accept connections.
     Tcp(u16),
-    /// A page that answers.
+    /// An HTTP GET on localhost.
     Http {
-        /// Where.
+        /// The port.
         port: u16,
-        /// Its path.
+        /// The request path.
         path: String,
-        /// Statuses that are well; 200 to 399 when none are named.
+        /// The healthy status codes; 200 to 399 if empty.
         statuses: Vec<u32>,
     },
 }
 
-/// What a probe found.
+/// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Finding {
     /// Exit status of a command.
     Command(Option<i32>),
-    /// Whether the port answered.
+    /// Whether the port accepted a connection.
     Tcp(bool),
-    /// Status of a page.
+    /// The HTTP status code, if there was a response.
     Http(Option<u32>),
 }
 
-/// One record of the file `words`.
+/// One record of the event log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// Its number.
+    /// The position in the log, starting at 1.
     pub(crate) number: u64,
     /// Wall time, nanoseconds since 1970.
     pub(crate) at: u64,
-    /// What is said.
+    /// The content.
     pub(crate) said: Said,
 }
 
-/// What supervisors say.
+/// The content of a supervisor event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Said {
-    /// These tasks have reached it.
+    /// The supervisor took over these tasks.
     Accepted(Vec<String>),
-    /// Where a task stands.
+    /// A task's status changed.
     Status {
-        /// Which.
+        /// The task.
         task_id: String,
-        /// Where.
+        /// The new state.
         state: TaskState,
-        /// Why.
+        /// The reason code.
         reason: Option<StatusReason>,
-        /// The same in words.
+        /// The human-readable reason.
         message: Option<String>,
-        /// Its process, while it has one.
+        /// The task's pid, while it runs.
         pid: Option<u32>,
         /// Whether its health check passes.
         healthy: Option<bool>,
-        /// What its check found.
+        /// The result of its check.
         finding: Option<Finding>,
     },
-    /// Nothing could be started, for this reason. The last word.
+    /// Nothing could be started, for this reason. Always the last event.
     Failed(String),
-    /// It ended, with a status as `wait(2)` gives it. The last word.
+    /// The executor exited with this `wait(2)` status. Always the last event.
     Ended(i32),
 }
 
-/// Who wrote a proof.
+/// The identity of the supervisor that claimed a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proof {
-    /// Version of this form.
+    /// The supervisor's protocol version.
     pub(crate) version: u32,
-    /// The supervisor, and the session of all that it starts.
+    /// The supervisor's pid, which is also the session id of its tasks.
     pub(crate) pid: u32,
-    /// When it was started, in ticks since the boot.
+    /// The supervisor's start time in clock ticks since boot, to detect pid reuse.
     pub(crate) started: u64,
-    /// Boot of the machine.
+    /// The host's boot id.
     pub(crate) boot_id: String,
 }
 
-/// What a `proof` says.
+/// The content of a claim file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Claim {
     /// A supervisor was first.
@@ -281,13 +279,13 @@ pub(crate) enum Claim {
 }
 
 impl Claim {
-    /// Claims the run for this supervisor, durably; false when an agent has given it up.
+    /// Durably claims the run for this supervisor. Returns false if an agent has voided it.
     pub(crate) fn stake(run: &Path, proof: &Proof) -> io::Result<bool> {
         let text = serde_json::to_string(proof).map_err(io::Error::other)?;
         place(run, &text)
     }
 
-    /// The claim on a run; gives the run up when there is none.
+    /// Reads the claim of a run. If there is none, voids the run so that it can never start.
     pub(crate) fn settle(run: &Path) -> io::Result<Self> {
         make_run_directory(run)?;
         match fs::read_to_string(run.join(PROOF)) {
@@ -314,7 +312,7 @@ pub(crate) fn make_run_directory(run: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(run)
 }
 
-/// Writes the proof under another name, and links it: false when there is one.
+/// Syncs a temporary file and links it as the claim. Returns false if a claim already exists.
 fn place(run: &Path, text: &str) -> io::Result<bool> {
     let draft = run.join(format!("{PROOF}.{}", std::process::id()));
     let mut file = File::create(&draft)?;
@@ -332,7 +330,7 @@ fn place(run: &Path, text: &str) -> io::Result<bool> {
     }
 }
 
-/// A value with its length before it.
+/// Serializes a value with a length prefix.
 pub(crate) fn framed<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     let body = rmp_serde::to_vec_named(value).map_err(io::Error::other)?;
     let length = u32::try_from(body.len()).map_err(io::Error::other)?;
@@ -341,7 +339,7 @@ pub(crate) fn framed<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     Ok(frame)
 }
 
-/// The next value of a stream; none at its end.
+/// Reads the next frame. Returns `None` at the end of the stream.
 pub(crate) fn read_frame<T: DeserializeOwned>(stream: &mut impl Read) -> io::Result<Option<T>> {
     let mut length = [0; 4];
     match stream.read_exact(&mut length) {
@@ -350,18 +348,18 @@ pub(crate) fn read_frame<T: DeserializeOwned>(stream: &mut impl Read) -> io::Res
     }
     let length = u32::from_be_bytes(length) as usize;
     if length > FRAME_BYTES_MAX {
-        return Err(io::Error::other(format!("a frame of {length} bytes")));
+        return Err(io::Error::other(format!("frame of {length} bytes exceeds {FRAME_BYTES_MAX}")));
     }
     let mut body = vec![0; length];
     match stream.read_exact(&mut body) {
-        // A record that is being written.
+        // The record is still being written.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         read => read?,
     }
     rmp_serde::from_slice(&body).map(Some).map_err(io::Error::other)
 }
 
-/// Records of a run beyond a number, as far as they are whole.
+/// Returns the complete records with a number above `last_event`.
 pub(crate) fn words_after(run: &Path, heard: u64) -> io::Result<Vec<Record>> {
     let mut file = match File::open(run.join(WORDS)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

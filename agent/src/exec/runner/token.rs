@@ -17,7 +17,7 @@ use ring::hmac;
 use serde::Deserialize;
 use serde_json::json;
 
-/// Where a generated key is kept, below the work directory.
+/// The path of the generated key, relative to the work directory.
 pub(crate) const KEY_FILE: &str = "meta/executor.key";
 /// RFC 7518 requires a key as long as the hash.
 const KEY_BYTES: usize = 32;

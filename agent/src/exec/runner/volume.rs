@@ -32,7 +32,7 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
-    /// The user of this process.
+    /// Returns the user and group of this process.
     pub(crate) fn agent() -> Self {
         Self { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() }
     }
@@ -58,7 +58,7 @@ fn group_under(gid_map: &str, volume: &Path) -> u32 {
     if gid_map.is_empty() || gid_map.lines().any(maps_it) { high } else { pick(LOW_GROUPS) }
 }
 
-/// Sets owner and mode of a directory, where they differ.
+/// Sets the owner and mode of a directory if they differ.
 pub(crate) fn set_access(directory: &Path, owner: Owner, mode: u32) -> io::Result<()> {
     let found = fs::metadata(directory)?;
     if (found.uid(), found.gid()) != (owner.uid, owner.gid) {

@@ -1,5 +1,4 @@
-//! The words of a supervisor: numbered, written to the file of the run, and pointed out to
-//! whoever is connected. Next: `supervisor/sandbox.rs`.
+//! Appends numbered events to the run's log file and notifies connected agents.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -12,12 +11,12 @@ use rustix::fs::FallocateFlags;
 
 use crate::exec::runner::protocol::{Record, Said, WORDS, framed};
 
-/// From a failed write to the next attempt.
+/// Delay before retrying a failed write.
 const RETRY: Duration = Duration::from_secs(1);
 /// Space reserved for records, so that the end of a task that filled the disk can be reported.
 const RESERVED_BYTES: u64 = 16 << 10;
 
-/// Where a supervisor speaks.
+/// The writer of a supervisor's event log.
 pub(super) struct Voice {
     file: File,
     /// Bytes of whole records in the file.
@@ -37,13 +36,13 @@ impl Voice {
         Ok(Self { file, length: 0, number: 0, pending, retry_at: None, listeners })
     }
 
-    /// One more agent that is told of new words.
+    /// Adds an agent connection to notify of new events.
     pub(super) fn listen(&mut self, stream: UnixStream) {
-        // One that does not read is not waited for.
+        // Use a short timeout, so that an agent that does not read cannot block the supervisor.
         if stream.set_nonblocking(false).is_ok()
             && stream.set_write_timeout(Some(Duration::from_millis(10))).is_ok()
         {
-            // It may have missed the words of a moment ago.
+            // Notify at once: the agent may have missed recent events.
             let mut stream = stream;
             if stream.write(&[0]).is_ok() {
                 self.listeners.push(stream);
@@ -51,7 +50,7 @@ impl Voice {
         }
     }
 
-    /// Says it: written in one piece, durable if nothing follows on it.
+    /// Appends the events with one write, and syncs if any of them is terminal.
     pub(super) fn say(&mut self, words: Vec<Said>) {
         if words.is_empty() {
             return;
@@ -77,7 +76,7 @@ impl Voice {
         }
     }
 
-    /// The last words are worth waiting for: a full disk may get room again.
+    /// Retries until all pending events are written. A full disk may get space again.
     pub(super) fn finish(&mut self) {
         while !self.pending.is_empty() {
             std::thread::sleep(RETRY);
@@ -89,8 +88,8 @@ impl Voice {
         let written = self.file.write_all(&self.pending);
         let synced = written.and_then(|()| if is_final { self.file.sync_data() } else { Ok(()) });
         if synced.is_err() {
-            // Half a record would hide those behind it. If this fails too, the next attempt
-            // may do. Truncating also frees the reserved space, so it is done only if needed.
+            // A partial record would hide all later ones. If truncating fails, the next attempt may
+            // succeed. It also frees the reserved space, so it is done only if needed.
             if !self.file.metadata().is_ok_and(|found| found.len() == self.length) {
                 let _cut = self.file.set_len(self.length);
             }
@@ -107,7 +106,7 @@ impl Voice {
             RESERVED_BYTES,
         );
         self.retry_at = None;
-        // One that is gone is forgotten; one that has bytes unread looks anyway.
+        // Drop closed connections. An agent with a full socket buffer is already notified.
         self.listeners.retain(|mut listener| match listener.write(&[0]) {
             Ok(_) => true,
             Err(error) => error.kind() == io::ErrorKind::WouldBlock,

@@ -1,6 +1,6 @@
-//! Ends of commands in words.
+//! Formats the exit status of a command.
 
-/// How a command ended, in Mesos' words.
+/// Describes a wait status with Mesos' wording.
 pub(super) fn text_of(status: i32) -> String {
     let signal = status & 0x7f;
     if signal == 0 {

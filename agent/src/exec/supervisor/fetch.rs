@@ -1,5 +1,5 @@
-//! Copies a task's files into its sandbox and unpacks archives. Each step is a process of the
-//! task's user, so a task can read and write through the fetcher only what it could by itself.
+//! Copies a task's files into its sandbox and extracts archives. Each step runs as the task's user,
+//! so the fetcher gives a task no access that it does not already have.
 
 use std::ffi::OsStr;
 use std::fs;

@@ -1,13 +1,18 @@
-//! The supervisor of one executor: a small process of its own session, which outlives the agent.
-//! It runs commands for the agent or watches over a custom executor, and writes down what comes
-//! of them before it tells anybody. Knows no framework and no master. Next: `supervisor/voice.rs`
-//! (words), `supervisor/sandbox.rs` (before a process), `supervisor/user.rs` (credentials),
-//! `supervisor/fetch.rs` (URIs), `supervisor/process.rs` and `supervisor/keeper.rs` (processes),
-//! `supervisor/tasks.rs` (what becomes of tasks), `supervisor/probe.rs` (checks).
+//! The supervisor of one executor: a small process in its own session that outlives the agent. It
+//! runs command tasks or a custom executor, and logs each event before notifying the agent.
 //!
-//! The agent starts it with a socket as its standard input, on which the job comes; a restarted
-//! agent finds it by the socket in the directory of the run. When the last process has ended it
-//! writes its last word and ends.
+//! The agent starts it with a socket as standard input and sends the job there. A restarted agent
+//! reconnects through the socket in the run directory. When the last process has exited, the
+//! supervisor logs a final event and exits.
+//!
+//! - `tasks.rs`: the task state machine
+//! - `event_log.rs`: the event log
+//! - `sandbox.rs`, `fetch.rs`, `user.rs`: sandbox setup, URIs and credentials
+//! - `process.rs`, `subreaper.rs`: starting, reaping and killing processes
+//! - `probe.rs`: checks and health checks
+//! - `exit_text.rs`: exit status messages
+//!
+//! The supervisor never contacts a master or a framework.
 
 mod event_log;
 mod exit_text;
@@ -35,36 +40,36 @@ use crate::exec::runner::protocol::{
     Claim, Finding, Job, JobOrder, PROOF_VERSION, Proof, SOCKET, Said, read_frame,
 };
 
-/// How often processes that lost their parent are looked after.
+/// Time between attempts to reap orphaned processes.
 const ORPHANS_INTERVAL: Duration = Duration::from_secs(30);
-/// How long a supervisor that was given nothing to do waits for it.
+/// How long a new supervisor waits for its job.
 const JOB_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What happens to a supervisor.
+/// An input to the supervisor's loop.
 enum Input {
-    /// The agent wants something.
+    /// An order from the agent.
     Order(JobOrder),
-    /// An agent is there.
+    /// An agent connected.
     Connected(UnixStream),
     /// A process ended.
     Exited(Exit),
-    /// A check of a task found something.
+    /// A probe finished.
     Found { task: usize, check: usize, finding: Finding },
 }
 
-/// Runs a supervisor: the whole of the hidden subcommand `supervise`.
+/// Runs a supervisor. This implements the hidden `supervise` subcommand.
 #[must_use]
 pub fn supervise() -> ExitCode {
     match run() {
         Ok(()) => ExitCode::SUCCESS,
-        // Nobody reads what a supervisor prints: the agent sees that it is gone.
+        // The supervisor's output is discarded; the agent detects the exit.
         Err(_) => ExitCode::FAILURE,
     }
 }
 
 fn run() -> io::Result<()> {
     let agent = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    // It fails for the leader of a group only, which a keeper is and a supervisor is not.
+    // This fails only for a process group leader, which a keeper is and a supervisor is not.
     let _session = rustix::process::setsid();
     agent.set_read_timeout(Some(JOB_TIMEOUT))?;
     let mut orders = BufReader::new(agent.try_clone()?);
@@ -77,7 +82,7 @@ fn run() -> io::Result<()> {
         _ => return Err(io::Error::other("no job came")),
     };
     std::env::set_current_dir(&job.run)?;
-    // Before any thread: the namespace is that of the thread which makes it.
+    // Do this before spawning threads: only the calling thread enters the new namespace.
     let may_mount = sandbox::separate(&job);
     let listener = UnixListener::bind(SOCKET)?;
 
@@ -110,7 +115,7 @@ fn read_orders(mut orders: BufReader<UnixStream>, inputs: Sender<Input>) -> impl
     }
 }
 
-/// Starts what the job says, and stays with it to its end.
+/// Claims the run, starts the job and supervises it until it ends.
 fn attend(
     job: &Job,
     may_mount: bool,
@@ -128,6 +133,7 @@ fn attend(
     let run = std::env::current_dir()?;
     let mut troop = Troop::new(job, may_mount, inputs.clone());
     voice.say(troop.accept(&job.tasks));
+    // If a restarted agent voided the run first, it has reported the tasks as never started.
     if !Claim::stake(&run, &proof)? {
         return Ok(());
     }
@@ -180,7 +186,7 @@ fn attend(
     Ok(())
 }
 
-/// Whether nothing follows a word: it must be on the disk before anybody hears it.
+/// Returns whether an event is terminal, and so must be synced before the agent is notified.
 fn is_final(said: &Said) -> bool {
     match said {
         Said::Status { state, .. } => state.is_terminal(),

@@ -1,5 +1,5 @@
-//! Checks of a task: when each is due, and what its findings mean. Probes of ports run in threads
-//! of their own, and probes by command are processes as all others are.
+//! Schedules a task's checks and evaluates their results. TCP and HTTP probes run on their own
+//! threads; command probes run as processes.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -14,7 +14,7 @@ use super::process::{Exit, signal_group, start_probe};
 use super::user::User;
 use crate::exec::runner::protocol::{CheckPlan, Finding, Probe, TaskPlan};
 
-/// Statuses of a page that are well when none are named.
+/// The HTTP status codes that count as healthy by default.
 const WELL: std::ops::Range<u32> = 200..400;
 
 /// The checks of one task.
@@ -24,9 +24,9 @@ pub(super) struct Probes {
 
 struct Check {
     plan: CheckPlan,
-    /// When it is looked at next, or when the look that is under way has failed.
+    /// The start of the next probe, or the timeout of the running one.
     due: Option<Instant>,
-    /// The command that is looking.
+    /// The pid of the running command probe.
     pid: Option<u32>,
     is_looking: bool,
     since: Option<Instant>,
@@ -35,14 +35,14 @@ struct Check {
     is_healthy: Option<bool>,
 }
 
-/// What a finding means.
+/// The consequence of a probe result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// A check found something else than before.
+    /// The result of a check changed.
     Found(Finding),
     /// The health changed, or failed once more.
     Healthy(bool),
-    /// It failed too often.
+    /// The health check failed too often; the task must be killed.
     Unfit,
 }
 
@@ -85,12 +85,12 @@ impl Probes {
         self.checks.iter().filter_map(|check| check.pid)
     }
 
-    /// Whether the task is well, if anybody looks.
+    /// Returns the task's health, if a health check has reported it.
     pub(super) fn health(&self) -> Option<bool> {
         self.checks.iter().find_map(|check| check.is_healthy)
     }
 
-    /// Begins every look that is due, and ends every one that takes too long.
+    /// Starts the probes that are due and kills those that have timed out.
     pub(super) fn look(
         &mut self,
         task: usize,
@@ -104,7 +104,7 @@ impl Probes {
                 continue;
             }
             if check.is_looking {
-                // A command is killed, and its end is the finding; a thread ends by itself.
+                // Kill a command, whose exit becomes the result. A thread times out by itself.
                 check.due = None;
                 if let Some(pid) = check.pid {
                     signal_group(pid, Signal::KILL);
@@ -133,7 +133,7 @@ impl Probes {
         }
     }
 
-    /// The command of a probe has ended.
+    /// Returns the check and its result if the process was a command probe.
     pub(super) fn exited(&mut self, exit: &Exit) -> Option<(usize, Finding)> {
         let number = self.checks.iter().position(|check| check.pid == Some(exit.pid))?;
         self.checks[number].pid = None;
@@ -141,7 +141,8 @@ impl Probes {
         Some((number, Finding::Command(code)))
     }
 
-    /// What a finding means; nothing if it is as before.
+    /// Evaluates a result and schedules the next probe. Returns `None` if there is nothing to
+    /// report.
     pub(super) fn judge(
         &mut self,
         number: usize,
@@ -175,7 +176,7 @@ impl Probes {
 }
 
 fn found(inputs: &Sender<Input>, task: usize, check: usize, finding: Finding) {
-    // An error means that the supervisor is at its end.
+    // An error means that the supervisor is exiting.
     let _ended = inputs.send(Input::Found { task, check, finding });
 }
 
@@ -201,11 +202,11 @@ fn of_port(probe: &Probe, timeout: Duration) -> Finding {
 
 fn connect(port: u16, timeout: Duration) -> io::Result<TcpStream> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    // A time of zero is refused by the library.
+    // `connect_timeout` rejects a zero duration.
     TcpStream::connect_timeout(&address, timeout.max(Duration::from_millis(1)))
 }
 
-/// Status of a page: the first line of the answer is all that counts.
+/// Sends a GET and returns the status code. Only the status line is read.
 fn status_of(port: u16, path: &str, timeout: Duration) -> io::Result<u32> {
     let mut stream = connect(port, timeout)?;
     stream.set_read_timeout(Some(timeout.max(Duration::from_millis(1))))?;

@@ -22,7 +22,7 @@ use crate::exec::runner::protocol::{ProcessPlan, Program};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Exit {
     pub(super) pid: u32,
-    /// As `wait(2)` gives it.
+    /// The `wait(2)` status.
     pub(super) status: i32,
 }
 
@@ -72,18 +72,18 @@ fn command(program: &Program, environment: &BTreeMap<String, String>, directory:
     command
 }
 
-/// A thread waits for each process: only what the system library itself waits for is reaped.
+/// Spawns a thread that waits for the child and reports its exit.
 fn watch(mut child: Child, inputs: &Sender<Input>) -> io::Result<u32> {
     let (pid, inputs) = (child.id(), inputs.clone());
     thread::Builder::new().stack_size(64 << 10).spawn(move || {
         let status = child.wait().map_or(-1, ExitStatusExt::into_raw);
-        // An error means that the supervisor is at its end.
+        // An error means that the supervisor is exiting.
         let _ended = inputs.send(Input::Exited(Exit { pid, status }));
     })?;
     Ok(pid)
 }
 
-/// Sends a signal to a group; one that is gone needs none.
+/// Signals a process group, ignoring one that no longer exists.
 pub(super) fn signal_group(group: u32, signal: Signal) {
     if let Some(group) = pid_of(group) {
         let _gone = rustix::process::kill_process_group(group, signal);

@@ -1,8 +1,8 @@
 //! Prepares the sandbox of a process: its directory, owner, fetched files and volumes.
 //!
-//! A volume is a link to its directory. One that may only be read is mounted read-only over
-//! itself first, in a mount namespace of this supervisor, where the system allows that: the link
-//! then leads to the mount for the processes here, and to the directory for all others.
+//! A volume appears as a symbolic link to its directory. A read-only volume is first bind-mounted
+//! read-only onto itself in the supervisor's mount namespace, if the system allows it. Other
+//! processes still see the writable directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
@@ -26,7 +26,7 @@ use crate::exec::runner::volume::{Owner, PRIVATE, set_access};
 /// Others may pass through the directory, but not list it.
 const SEARCH_ONLY: u32 = 0o711;
 
-/// Gives this process a mount namespace of its own if it may need one and can have it.
+/// Enters a private mount namespace if the job may need one. Returns whether it did.
 pub(super) fn separate(job: &Job) -> bool {
     let processes = job.executor.iter().chain(job.tasks.iter().map(|task| &task.process));
     let is_needed = processes.flat_map(|process| &process.volumes).any(|v| v.is_read_only);
@@ -36,20 +36,20 @@ pub(super) fn separate(job: &Job) -> bool {
     }
     #[expect(deprecated, reason = "it is unsafe for file descriptors only, which stay shared")]
     let separated = rustix::thread::unshare(UnshareFlags::NEWNS);
-    // What the machine mounts later is seen here; what is mounted here is seen nowhere else.
+    // Later host mounts propagate into this namespace, but not the other way.
     let flags = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
     separated.and_then(|()| mount_change("/", flags)).is_ok()
 }
 
-/// What this supervisor may do for its processes.
+/// Creates sandboxes and tracks the volume mounts of one supervisor.
 #[derive(Debug)]
 pub(super) struct Workshop {
     may_mount: bool,
     /// Volumes that are read-only here.
     read_only: BTreeSet<PathBuf>,
-    /// Volumes that somebody here writes to.
+    /// Volumes that a task of this supervisor uses read-write.
     written: BTreeSet<PathBuf>,
-    /// Directories of ended tasks that were renamed because their id came again.
+    /// The number of task directories renamed because their task id was reused.
     set_aside: usize,
     /// The volumes of a DEFAULT executor, which stay for its lifetime.
     of_executor: Vec<VolumePlan>,
@@ -146,7 +146,7 @@ impl Workshop {
             self.written.insert(plan.source.clone());
         } else if !self.make_read_only(&plan.source) {
             let name = plan.target.file_name().unwrap_or_default().display().to_string();
-            // The task runs all the same: only where the system can is this kept.
+            // Read-only mode is best effort: warn, and run the task anyway.
             let note = format!("holdfast: nothing keeps this task from writing to {name}\n");
             let stderr = open_log(directory, "stderr", user);
             let _told = stderr.and_then(|mut file| file.write_all(note.as_bytes()));
@@ -170,7 +170,7 @@ impl Workshop {
     }
 }
 
-/// Makes a sandbox, and the link that shows the newest one.
+/// Creates a sandbox and atomically points the `latest` link at it.
 fn make_with_link(sandbox: &Path, latest: &Path) -> io::Result<()> {
     fs::create_dir_all(sandbox.parent().unwrap_or(sandbox))?;
     DirBuilder::new().mode(PRIVATE).create(sandbox)?;

@@ -1,9 +1,8 @@
-//! A subreaper process between the supervisor and one task of a group.
+//! The keeper: a subreaper process between the supervisor and one task of a group.
 //!
-//! A daemon that leaves its process group and loses its parent is adopted by the nearest
-//! subreaper. If that were the supervisor, nobody could tell which of its tasks the daemon belongs
-//! to. The keeper adopts the processes of one task only, and reports the task's exit status after
-//! it has killed them all.
+//! A daemon that leaves its process group and loses its parent is adopted by the nearest subreaper.
+//! If that were the supervisor, the daemon could not be attributed to a task. The keeper adopts the
+//! processes of one task only, and reports the task's exit status after it has killed them all.
 
 use std::io::{self, BufReader, Read, Write as _};
 use std::os::fd::OwnedFd;
@@ -57,7 +56,7 @@ pub(super) fn start(
     Ok((pid, keeper_pid))
 }
 
-/// The keeper process itself.
+/// Runs the keeper process.
 pub(super) fn keep(orders: &mut impl Read, mut supervisor: UnixStream) -> io::Result<()> {
     let (plan, user): (ProcessPlan, User) =
         read_frame(orders)?.ok_or_else(|| io::Error::other("the supervisor sent no plan"))?;

@@ -1,6 +1,5 @@
-//! What becomes of the processes of a supervisor: started, ended when asked or when their time is
-//! over, and each end put into words. Gives words back and says nothing itself. Next:
-//! `supervisor/probe.rs`.
+//! The supervisor's task state machine: starts and kills processes, enforces deadlines, and returns
+//! the resulting events for the caller to log.
 
 use std::path::PathBuf;
 use std::sync::mpsc::Sender;
@@ -18,10 +17,10 @@ use super::user::User;
 use super::{Input, subreaper};
 use crate::exec::runner::protocol::{Finding, Job, JobOrder, ProcessPlan, Said, TaskPlan};
 
-/// From the order to end a custom executor until it is killed.
+/// Time between SIGTERM and SIGKILL for a custom executor.
 const EXECUTOR_GRACE: Duration = Duration::from_secs(5);
 
-/// Everything that one supervisor runs.
+/// All processes that one supervisor runs.
 pub(super) struct Troop {
     inputs: Sender<Input>,
     workshop: Workshop,
@@ -33,13 +32,13 @@ pub(super) struct Troop {
     tasks: Vec<Task>,
     groups: usize,
     executor: Option<Executor>,
-    /// The last word of all.
+    /// The final event, once the executor has ended.
     end: Option<Said>,
 }
 
 struct Task {
     plan: TaskPlan,
-    /// Those of one group live and die together.
+    /// The index of its task group. One failed task kills its whole group.
     group: usize,
     process: Option<Running>,
     probes: Probes,
@@ -51,11 +50,11 @@ struct Running {
     /// The process between the supervisor and this one, for a task of a group.
     keeper: Option<u32>,
     user: User,
-    /// When it has run for too long.
+    /// The time at which `max_completion_time` expires.
     late_at: Option<Instant>,
-    /// When it is killed.
+    /// The time at which SIGKILL is sent.
     kill_at: Option<Instant>,
-    /// Why it is to end.
+    /// The reason for killing it.
     cause: Option<Cause>,
 }
 
@@ -69,7 +68,7 @@ enum Cause {
     Asked,
     TooLong,
     Unhealthy,
-    /// Another task of its group has ended badly.
+    /// Another task of its group failed or was killed.
     Group,
 }
 
@@ -88,7 +87,7 @@ impl Troop {
         }
     }
 
-    /// Takes a group of tasks on.
+    /// Registers a task group without starting it.
     pub(super) fn accept(&mut self, plans: &[TaskPlan]) -> Vec<Said> {
         if plans.is_empty() {
             return Vec::new();
@@ -110,7 +109,7 @@ impl Troop {
         words
     }
 
-    /// Starts what the job says; its tasks are accepted.
+    /// Starts the job, whose tasks must already be accepted.
     pub(super) fn begin(&mut self, job: &Job) -> Vec<Said> {
         if let Err(reason) = self.workshop.make_sandbox(job) {
             self.end = Some(Said::Failed(reason));
@@ -189,7 +188,7 @@ impl Troop {
         words
     }
 
-    /// Carries out an order. The tasks of an `Add` are accepted already.
+    /// Executes an order. The tasks of an `Add` must already be accepted.
     pub(super) fn obey(&mut self, order: JobOrder) -> Vec<Said> {
         match order {
             JobOrder::Begin(_) | JobOrder::Keep => Vec::new(),
@@ -221,14 +220,14 @@ impl Troop {
         }
     }
 
-    /// Asks a task to end, and sets the time when it is killed.
+    /// Sends SIGTERM to a task and schedules SIGKILL.
     fn stop(&mut self, index: usize, grace: Option<Duration>, cause: Cause) -> Vec<Said> {
         let task = &mut self.tasks[index];
         let grace = grace.unwrap_or(task.plan.kill_grace);
         let Some(running) = &mut task.process else { return Vec::new() };
         let kill_at = Instant::now().checked_add(grace);
         if running.cause.is_some() {
-            // Asked again, it may be in more of a hurry.
+            // A repeated kill may shorten the grace period.
             running.kill_at = running.kill_at.into_iter().chain(kill_at).min();
             return Vec::new();
         }
@@ -242,7 +241,7 @@ impl Troop {
         vec![task.status(TaskState::Killing, None, None)]
     }
 
-    /// What the end of one task means for the others of its group.
+    /// Kills the remaining tasks of a group.
     fn end_group(&mut self, group: usize) -> Vec<Said> {
         let all = 0..self.tasks.len();
         let words = all.flat_map(|index| {
@@ -295,7 +294,7 @@ impl Troop {
         words
     }
 
-    /// A check found something: the framework hears of changes.
+    /// Handles a probe result and reports any change.
     pub(super) fn checked(&mut self, index: usize, check: usize, finding: Finding) -> Vec<Said> {
         let task = &mut self.tasks[index];
         let Some(running) = task.process.as_ref().filter(|running| running.cause.is_none()) else {
@@ -329,7 +328,7 @@ impl Troop {
         words
     }
 
-    /// Ends what is late, and looks at what is due.
+    /// Enforces deadlines and starts the probes that are due.
     pub(super) fn tick(&mut self, now: Instant) -> Vec<Said> {
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         if let Some(Executor { pid, kill_at }) = &mut self.executor
@@ -355,7 +354,7 @@ impl Troop {
         words
     }
 
-    /// When [`Self::tick`] has something to do.
+    /// Returns the next time at which [`Self::tick`] has work.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let tasks = self.tasks.iter().filter_map(|task| {
             let running = task.process.as_ref()?;
@@ -386,7 +385,7 @@ impl Troop {
         self.end.is_some()
     }
 
-    /// Says it, with the last word of all behind it if there is one: in one piece.
+    /// Logs the events, and the final event if there is one, in a single write.
     pub(super) fn speak(&self, voice: &mut Voice, mut words: Vec<Said>) {
         words.extend(self.end.clone());
         voice.say(words);

@@ -1,4 +1,4 @@
-//! Resolves the user of a task through NSS, and runs code with that user's credentials.
+//! Resolves a task's user through NSS and runs code with that user's credentials.
 
 use std::io;
 use std::thread;
@@ -19,7 +19,7 @@ pub(super) enum User {
 }
 
 impl User {
-    /// Looks a name up. The error is for the framework.
+    /// Resolves a user name. The error is for the framework.
     pub(super) fn resolve(name: Option<&str>) -> Result<Self, String> {
         if !geteuid().is_root() {
             return Ok(Self::Agent);

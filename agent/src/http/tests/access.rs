@@ -1,4 +1,4 @@
-//! Who sees what of an agent that asks for credentials and has lists.
+//! Tests what each principal can see on an agent with authentication and ACLs.
 
 use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use base64::Engine as _;
@@ -10,7 +10,7 @@ use super::*;
 use crate::tests::harness::{Kind, Rig};
 use crate::tests::live_agent::{Pilot, Task, launch, sandbox, wait_for};
 
-/// `ops` looks after the agent, `eve` sees what runs as `nobody`, and others see nothing.
+/// `ops` administers the agent, `eve` sees what runs as `nobody`, and others see nothing.
 const ACLS: &str = r#"{"permissive": false,
     "access_mesos_logs": [{"principals": {"values": ["ops"]}, "logs": {"type": "ANY"}}],
     "get_endpoints": [{"principals": {"values": ["ops"]}, "paths": {"type": "ANY"}}],
@@ -103,7 +103,7 @@ async fn everybody_sees_what_is_theirs() {
     let statistics = &statistics[0]["statistics"];
     assert!(statistics["processes"].as_u64().unwrap() >= 1, "{statistics}");
     assert!(statistics["mem_rss_bytes"].as_u64().unwrap() > 0, "{statistics}");
-    // Where nothing is measured there is no list: monitors add up what stands there.
+    // The list must be absent, not empty: monitoring tools sum these values.
     assert_ne!(statistics["disk_statistics"], json!([]));
 
     let read = json!({"type": "READ_FILE",
@@ -121,7 +121,7 @@ async fn everybody_sees_what_is_theirs() {
         assert_eq!(state["frameworks"][0]["executors"][0]["id"] == "t1", is_hers, "{state}");
         assert_eq!(state["flags"].is_null(), is_hers, "{state}");
         assert_eq!(state["reserved_resources"], json!({}), "nobody sees a role");
-        assert!(state["resources"]["disk"].as_f64().unwrap() > 0.0, "sums stay whole");
+        assert!(state["resources"]["disk"].as_f64().unwrap() > 0.0, "totals are not filtered");
         let tasks = agent.call(who, &json!({"type": "GET_TASKS"})).await.1;
         assert_eq!(tasks.contains("t1"), is_hers, "{tasks}");
     }

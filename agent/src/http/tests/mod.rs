@@ -1,4 +1,4 @@
-//! Answers of the server, without sockets.
+//! Tests the server's responses without sockets.
 
 mod access;
 
@@ -160,7 +160,7 @@ async fn state_and_calls() {
     driver.stop().await;
 }
 
-/// Operations of a batch: one done, one failed, and their end not acknowledged.
+/// Runs a batch with two successful operations and a failed one, all unacknowledged.
 #[tokio::test]
 async fn operations_and_metrics() {
     let mut rig = harness::Rig::new(harness::Kind::Root);

@@ -1,16 +1,16 @@
-//! Whom to ask for a session next, how soon, and how long to wait for the answer. Knows
-//! addresses and how attempts ended; opens nothing itself. Next: `http.rs`.
+//! Decides which master to try next, after what delay, and with which timeouts. It does no I/O;
+//! `tests.rs` covers each kind of outcome.
 //!
-//! After a loss the agent waits for the turn that it was told, and every master is asked once
-//! without a pause. Then one master after the other is asked every 10 to 30 ms: an election by a
-//! reset takes about that long, and any follower of the new leader names it. Masters that cannot be
-//! reached do not count: the next one is asked at once, and each at most once a pause. After 2 s of
-//! it the pauses grow to 500 ms: no election is near, and many agents ask. All pauses are random in
-//! part, so that agents which lost one master do not come back as one.
+//! After losing a session, the agent waits for the reconnect delay that the leader assigned, then
+//! tries every master once without a pause. After that it tries one every 10 to 30 ms, which is
+//! about how long an election takes after a connection reset; any follower of the new leader
+//! redirects to it. Unreachable masters are skipped without a pause, at most once per round. After
+//! 2 s the pauses grow to 500 ms, because no election is imminent and many agents are polling. All
+//! pauses have jitter, so that agents do not return at the same moment.
 //!
-//! An agent with a late turn is one of very many. Its pauses grow to that turn, and when a master
-//! takes its call and does not answer, it waits twice as long as before: a leader that is slower
-//! than the turns would else spend all its time on calls that were given up.
+//! A long reconnect delay means a large cluster. Pauses then grow up to that delay, and double
+//! whenever a master accepts the call but does not answer. Otherwise an overloaded leader would
+//! spend all its time on calls that have already timed out.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -27,47 +27,46 @@ use crate::config::Address;
 
 const PAUSE_FAST_MIN: Duration = Duration::from_millis(10);
 const PAUSE_FAST_MAX: Duration = Duration::from_millis(30);
-/// How long an election may take for the fast pauses.
+/// How long the short pauses are used; an election should finish within this time.
 const FAST_FOR: Duration = Duration::from_secs(2);
 const PAUSE_SLOW_MIN: Duration = Duration::from_millis(60);
 const PAUSE_SLOW_MAX: Duration = Duration::from_millis(500);
-/// Well below the 75 s after which an agent is unreachable, unless the masters are told otherwise.
+/// Well below the masters' default of 75 s after which an agent is unreachable.
 const PAUSE_UNANSWERED_MAX: Duration = Duration::from_secs(30);
 const PAUSE_REFUSED_MIN: Duration = Duration::from_millis(50);
 const PAUSE_REFUSED_MAX: Duration = Duration::from_secs(60);
 /// Each registration costs the other cluster a log entry.
 const PAUSE_FOREIGN_MIN: Duration = Duration::from_millis(100);
-/// A master that could not be reached is not followed to for this long, whoever names it.
+/// How long redirects to an unreachable master are ignored.
 const HOLD_DOWN: Duration = Duration::from_millis(200);
-/// Hints followed in a row without a pause: more would be masters that point at each other.
+/// Maximum number of redirects followed without a pause. More would indicate a redirect loop.
 const HINTS_MAX: usize = 3;
-/// Least and most time for a connection, and from it to the answer. It doubles with each round,
-/// so that a host which swallows packets is soon left for the next one, and a slow network is
-/// waited for in the end.
+/// Bounds of the connect and response timeouts. They double with each round, so that a host that
+/// drops packets is skipped quickly while a slow network still works eventually.
 const CONNECT_MIN: Duration = Duration::from_millis(100);
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 const ANSWER_MIN: Duration = Duration::from_secs(1);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// Least time for the answer of a master that another one has just named as the leader: it lives,
-/// and if it is slow then because many agents come to it. To ask it again would only cost it more.
+/// Minimum response timeout for a leader reached by redirect. It is known to be alive, and if it is
+/// slow, that is from load, which a retry would only increase.
 const ANSWER_NAMED_MIN: Duration = Duration::from_secs(4);
 
-/// How an attempt ended.
+/// The outcome of a connection attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum End {
-    /// This master does not lead; the one named does.
+    /// This master is a follower and redirected to the given leader.
     NotLeading(Address),
-    /// No connection to this master.
+    /// The connection failed.
     Unreachable(String),
-    /// This master has taken the call or the registration, and has not answered in time.
+    /// The master accepted the call or registration but did not answer in time.
     Unanswered,
     /// A broken or silent stream, or a lower fence.
     Lost(String),
-    /// A rule refused the agent.
+    /// The master rejected the agent.
     Refused(String),
-    /// The master has no room for it now: it is to come after this time.
+    /// The master is busy and asked for a retry after this delay.
     TurnedAway(String, Duration),
-    /// The secret is wrong: no master will take it.
+    /// The credential is wrong, so no master will accept it.
     WrongSecret(String),
     /// This master belongs to another cluster.
     Foreign(String),
@@ -75,33 +74,34 @@ pub(super) enum End {
     Duplicate(String),
 }
 
-/// How long an attempt may take.
+/// The timeouts of one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Patience {
-    /// Until the connection stands.
+    /// Time to establish the connection.
     pub(super) connect: Duration,
-    /// From there until the master answers.
+    /// Time from connecting until the master responds.
     pub(super) answer: Duration,
 }
 
-/// The search for the leader.
+/// The state of the search for the leader.
 #[derive(Debug)]
 pub(super) struct Seeker {
-    /// From `--master`. They are always kept: one may be a proxy, or a name that is moved later.
+    /// The masters from `--master`. They are always kept, because one may be a proxy or a DNS name
+    /// that moves.
     configured: Vec<Address>,
-    /// Those that the cluster has listed, then the other configured ones.
+    /// The masters that the cluster listed, followed by the other configured ones.
     masters: Vec<Address>,
-    /// Their positions, the one that is asked next first.
+    /// Indexes into `masters`, in the order in which they are tried.
     order: VecDeque<usize>,
     hint: Option<Address>,
-    /// The master that is asked now, when another one has named it.
+    /// The current target, if it came from a redirect.
     named: Option<Address>,
     /// The master of the last session.
     last: Option<Address>,
-    /// How long others go first when that session is lost.
+    /// The delay before reconnecting after that session is lost.
     turn: Duration,
     hints_followed: usize,
-    /// When the search began; none while there is a session.
+    /// The start of the search; `None` during a session.
     since: Option<Instant>,
     failures: u32,
     slow_pauses: u32,
@@ -109,9 +109,9 @@ pub(super) struct Seeker {
     unanswered: u32,
     unreachable: BTreeMap<Address, Instant>,
     foreign: ForeignMasters,
-    /// Masters that could not be reached since the last pause or answer.
+    /// Consecutive unreachable masters since the last pause or response.
     refused_in_row: u32,
-    /// The outage was told to the log.
+    /// Whether the outage has been logged.
     is_told: bool,
     /// A master of another cluster was logged during this search.
     has_met_foreign: bool,
@@ -120,7 +120,7 @@ pub(super) struct Seeker {
 }
 
 impl Seeker {
-    /// A search that begins with any of them. Whatever is left to chance follows from `seed`.
+    /// Starts a search at a random master. All randomness derives from `seed`.
     pub(super) fn new(masters: Vec<Address>, seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let mut order: VecDeque<usize> = (0..masters.len()).collect();
@@ -161,7 +161,7 @@ impl Seeker {
         }
     }
 
-    /// The master to ask now.
+    /// Returns the master to try now.
     pub(super) fn target(&mut self) -> Address {
         self.named = self.hint.take();
         self.named.clone().unwrap_or_else(|| {
@@ -171,22 +171,22 @@ impl Seeker {
         })
     }
 
-    /// How long to wait for it.
+    /// Returns the timeouts for the current attempt.
     pub(super) fn patience(&self) -> Patience {
         let rounds = self.failures / self.round();
         let grown = |least: Duration, most| doubled(least, rounds, most);
-        // The one that was lost may be named by those who have not noticed.
+        // Followers that have not noticed the failure still redirect to the lost leader.
         let is_new_leader = self.named.is_some() && self.named != self.last;
         let answer_min = if is_new_leader { ANSWER_NAMED_MIN } else { ANSWER_MIN };
         Patience { connect: grown(CONNECT_MIN, CONNECT_MAX), answer: grown(answer_min, ANSWER_MAX) }
     }
 
-    /// A master has opened a session, with the turn for after its loss.
+    /// Stores the reconnect delay that the master sent when it opened the session.
     pub(super) const fn offered(&mut self, turn: Duration) {
         self.turn = turn;
     }
 
-    /// The search is over: this master leads.
+    /// Ends the search after a successful registration.
     pub(super) fn registered(&mut self, target: &Address, agent_id: &str, term: Term) {
         let after = self.since.map(|since| since.elapsed()).unwrap_or_default();
         info!(agent_id, term = term.0, master = %target, ?after, "registered");
@@ -205,8 +205,9 @@ impl Seeker {
         self.ask_last_master_last();
     }
 
-    /// The next search begins with the others, as they are listed: that is mostly by their ids,
-    /// and of those the lowest stands for election first. Each wrong guess costs a connection.
+    /// Orders the next search: the other masters as listed, then the current one. The list is
+    /// usually sorted by id, and the lowest id campaigns first. Each wrong guess costs a
+    /// connection.
     fn ask_last_master_last(&mut self) {
         if let Some(lost) = self.masters.iter().position(|it| Some(it) == self.last.as_ref()) {
             let others = (0..self.masters.len()).filter(|position| *position != lost);
@@ -214,7 +215,7 @@ impl Seeker {
         }
     }
 
-    /// How long to wait before the next attempt; the error ends the agent.
+    /// Records an attempt's outcome and returns the delay before the next. An error ends the agent.
     pub(super) fn next(
         &mut self,
         target: &Address,
@@ -274,7 +275,7 @@ impl Seeker {
             }
             End::TurnedAway(reason, wait) => {
                 self.tell(target, &reason);
-                // The same master again: it knows when it was promised.
+                // Return to the same master, which has reserved a slot for this agent.
                 self.hint = Some(target.clone());
                 Ok(wait.mul_f64(self.random.random_range(1.0..=1.5)))
             }
@@ -284,8 +285,8 @@ impl Seeker {
         }
     }
 
-    /// A hint is worth following at once, unless it leads back, or to a master that could not
-    /// be reached a moment ago: followers name a dead leader until they know.
+    /// Returns whether to follow a redirect immediately. It is ignored if it loops or leads to a
+    /// recently unreachable master: followers name a dead leader until they notice.
     fn may_follow(&self, leader: &Address, target: &Address, now: Instant) -> bool {
         let failed = self.unreachable.get(leader);
         let is_held_down = failed.is_some_and(|at| now.duration_since(*at) < HOLD_DOWN);
@@ -299,7 +300,7 @@ impl Seeker {
         if was_registered {
             info!(master = %target, reason, "the session has ended");
         }
-        // An election or a handover is nothing to warn of.
+        // A short election or leadership transfer needs no warning.
         if self.failures >= self.round() && now.duration_since(since) >= FAST_FOR {
             self.tell(target, reason);
         }
@@ -317,7 +318,7 @@ impl Seeker {
         self.jitter(doubled(PAUSE_SLOW_MIN, self.slow_pauses - 1, PAUSE_SLOW_MAX.max(self.turn)))
     }
 
-    /// Between half of it and all of it.
+    /// Returns a random duration between half of `pause` and all of it.
     fn jitter(&mut self, pause: Duration) -> Duration {
         pause.mul_f64(self.random.random_range(0.5..=1.0))
     }

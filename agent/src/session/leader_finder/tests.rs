@@ -1,4 +1,4 @@
-//! Whom a seeker asks, and when, after each kind of end.
+//! Tests the choice of master and delay after each kind of outcome.
 
 use super::*;
 
@@ -25,7 +25,7 @@ fn only_an_outage_that_lasts_is_warned_of() {
     assert_eq!(told, [false, false, true]);
 }
 
-/// When the second of three died, all agents went to the third and were sent on to the first.
+/// The lowest remaining id campaigns first, so trying it first saves a redirect.
 #[test]
 fn the_likely_successor_is_asked_first_and_the_lost_one_last() {
     let mut seeker = seeker(&["a:1", "b:1", "c:1"]);
@@ -74,7 +74,7 @@ fn hints_are_followed_at_once() {
     assert!(seeker.next(&first, End::NotLeading(leader.clone()), now).unwrap().is_zero());
     assert_eq!(seeker.target(), leader);
 
-    // Dead: nobody's word counts for a moment, then it does again.
+    // Redirects to the dead leader are ignored until the hold-down expires.
     seeker.next(&leader, End::Unreachable("refused".to_owned()), now).unwrap();
     for _ in 0..5 {
         seeker.next(&first, End::NotLeading(leader.clone()), now).unwrap();
@@ -84,7 +84,7 @@ fn hints_are_followed_at_once() {
     assert_eq!(seeker.target(), leader);
 }
 
-/// One of three is dead: it costs no pause, and with all of them dead each round has one.
+/// One dead master of three adds no pause. If all are dead, there is one pause per round.
 #[test]
 fn unreachable_masters_cost_no_pause() {
     let mut seeker = seeker(&["a:1", "b:1", "c:1"]);
@@ -131,8 +131,7 @@ fn patience_grows_with_the_rounds() {
     assert_eq!(seeker.patience(), Patience { connect: CONNECT_MAX, answer: ANSWER_MAX });
 }
 
-/// A new leader to which all agents come at once answers late: those that give up and ask
-/// again would be its undoing.
+/// A new leader responds slowly while all agents connect. Early retries would overload it.
 #[test]
 fn new_leader_is_waited_for_and_the_lost_one_is_not() {
     let mut seeker = seeker(&["a:1", "b:1"]);
@@ -182,7 +181,7 @@ fn a_lost_session_waits_for_its_turn_once() {
     assert_eq!(pauses, [Ok(turn), Ok(Duration::ZERO)]);
 }
 
-/// One whose session was lost, and whose turn has come.
+/// Returns a finder that has lost its session and waited for its reconnect delay.
 fn after_its_turn(turn: Duration, lost_at: Instant) -> Seeker {
     let (mut seeker, master) = (seeker(&["a:1"]), address("a:1"));
     seeker.offered(turn);

@@ -1,4 +1,4 @@
-//! Rows of a checkpoint as a broken disk gives them: none makes a start panic.
+//! Checks that decoding corrupted checkpoint rows never panics.
 
 use proptest::prelude::*;
 use resources::cluster::message::{Fence, Order, Outcome, Settled};

@@ -1,12 +1,11 @@
-//! Why a checkpoint cannot be opened or written, with what an operator can do about it. Next:
-//! `load.rs`.
+//! The errors of opening and writing a checkpoint, with advice for the operator.
 
 use thiserror::Error;
 
 use super::FORMAT_VERSION;
 use super::load::LoadError;
 
-/// Why the checkpoint cannot be opened. The process ends with status 1.
+/// A failure to open the checkpoint. The process exits with status 1.
 #[derive(Debug, Error)]
 pub(crate) enum OpenError {
     /// Another process holds the file.
@@ -24,10 +23,10 @@ pub(crate) enum OpenError {
     Corrupt {
         /// The file.
         path: String,
-        /// What was found.
+        /// A description of the damage.
         what: String,
     },
-    /// The work directory was in use, and the file is not there.
+    /// The file is missing from a work directory that has been used.
     #[error(
         "{path}: the checkpoint is missing, though {because}; put it back from a backup, or start \
          with another --work-dir as a new agent; nothing was made or removed"
@@ -35,7 +34,7 @@ pub(crate) enum OpenError {
     Missing {
         /// The file.
         path: String,
-        /// Why it should be there.
+        /// The evidence that the file once existed.
         because: String,
     },
     /// The file belongs to another work directory.
@@ -60,23 +59,23 @@ pub(crate) enum OpenError {
         /// The version found.
         found: u64,
     },
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("{path}: {source}")]
     Io {
         /// The file or directory.
         path: String,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
 }
 
-/// The disk failed while the agent ran. Nothing may be reported after it: the process aborts.
+/// A storage failure at run time. Nothing may be reported after it, so the process aborts.
 #[derive(Debug, Error)]
 #[error("checkpoint: {0}")]
 pub(crate) struct StorageFailure(String);
 
 impl StorageFailure {
-    /// The rows make no checkpoint.
+    /// Converts a failure to load the rows.
     pub(super) fn unreadable(error: LoadError) -> Self {
         Self(match error {
             LoadError::Newer(found) => format!("format {found} is newer than {FORMAT_VERSION}"),

@@ -1,6 +1,6 @@
-//! Watches the free space of the work directory's disk, which tasks share with the agent. The file
-//! `headroom` holds some back. It is removed when the disk is full, so that supervisors and the log
-//! can still write, and is made again when there is space.
+//! Monitors free space on the work directory's disk, which tasks share with the agent. The file
+//! `headroom` reserves some space. It is deleted when the disk fills up, so that supervisors and
+//! the log can still write, and is recreated when there is space again.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -12,13 +12,13 @@ use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use tracing::{debug, error, info};
 
-/// Size of the file.
+/// Size of the reserve file.
 const HEADROOM_BYTES: u64 = 2 << 20;
-/// A disk with less than either is full.
+/// The disk is full if bytes or inodes fall below this.
 const FULL: Free = Free { bytes: 1 << 20, inodes: 16 };
-/// A disk that was full needs both to take new work again.
+/// A full disk accepts new work again once it has this much free.
 const RECOVERED: Free = Free { bytes: 2 << 20, inodes: 32 };
-/// A disk with both has space for the file too.
+/// Enough free space for the reserve file as well.
 const AMPLE: Free = Free { bytes: RECOVERED.bytes + HEADROOM_BYTES, inodes: RECOVERED.inodes };
 
 /// The free space of a disk for users other than root.
@@ -44,12 +44,12 @@ impl Free {
     }
 }
 
-/// Whether the disk of this directory is full, or nearly.
+/// Returns whether the directory's disk is full or nearly full.
 pub(crate) fn is_short_of_space(directory: impl AsFd) -> bool {
     Free::of(directory).is_ok_and(|free| !free.covers(AMPLE))
 }
 
-/// Gives the space back; tells whether any was held.
+/// Deletes the reserve file. Returns whether it existed.
 pub(super) fn release(work_dir: &Path) -> bool {
     fs::remove_file(path_of(work_dir)).is_ok()
 }
@@ -62,7 +62,7 @@ fn path_of(work_dir: &Path) -> PathBuf {
 #[derive(Debug)]
 pub(crate) struct Headroom {
     work_dir: PathBuf,
-    /// While the disk is full: what must be free before it counts as full no more.
+    /// While the disk is full, the free space needed to leave that state.
     awaited: Option<Free>,
 }
 
@@ -71,7 +71,7 @@ impl Headroom {
         Self { work_dir: work_dir.to_owned(), awaited: None }
     }
 
-    /// The result of the last check.
+    /// Returns the result of the last check.
     pub(crate) fn is_full(&self) -> bool {
         self.awaited.is_some()
     }
@@ -84,7 +84,7 @@ impl Headroom {
         };
         match self.awaited {
             None if !free.covers(FULL) => {
-                // The released space alone must not end the state.
+                // Freeing the reserve must not by itself end the full state.
                 self.awaited = Some(if release(&self.work_dir) { AMPLE } else { RECOVERED });
                 error!(
                     work_dir = %self.work_dir.display(), free.bytes, free.inodes,

@@ -1,5 +1,5 @@
-//! Reads every row of the checkpoint at a start, and refuses what it does not understand. The
-//! layout stands in `checkpoint.rs`.
+//! Reads all rows of the checkpoint at startup and rejects any that it cannot decode. `mod.rs`
+//! describes the layout.
 
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableError};
 use serde::de::DeserializeOwned;
@@ -25,11 +25,11 @@ pub(super) const VERSION_WITH_JOURNAL: u64 = 1;
 /// The last version without tables of tasks.
 const VERSION_WITHOUT_TASKS: u64 = 2;
 
-/// Why the rows make no checkpoint.
+/// A failure to load the checkpoint's rows.
 pub(super) enum LoadError {
-    /// A newer program wrote them, in this format.
+    /// A newer program wrote them, in this format version.
     Newer(u64),
-    /// They contradict the layout.
+    /// They do not match the layout.
     Corrupt(String),
 }
 
@@ -39,7 +39,7 @@ impl<E: Into<redb::Error>> From<E> for LoadError {
     }
 }
 
-/// Everything that the checkpoint holds.
+/// Loads the whole checkpoint.
 pub(super) fn load(database: &Database) -> Result<Stored, LoadError> {
     let transaction = database.begin_read()?;
     let meta = transaction.open_table(META)?;
@@ -109,7 +109,7 @@ fn resources(transaction: &ReadTransaction) -> Result<Resources, LoadError> {
     Ok(total)
 }
 
-/// Executors and tasks. Their tables are made at the first start.
+/// Loads frameworks, executors and tasks. Their tables do not exist before the first start.
 fn tasks(transaction: &ReadTransaction) -> Result<TaskMemory, LoadError> {
     let mut memory = TaskMemory::default();
     let table = match transaction.open_table(FRAMEWORKS) {
@@ -157,7 +157,7 @@ fn bad(table: &str, error: &dyn std::fmt::Display) -> LoadError {
     LoadError::Corrupt(format!("{table}: {error}"))
 }
 
-/// How version 1 kept the total.
+/// Computes the total of format 1 by applying its journal.
 fn with_journal(
     mut total: Resources,
     transaction: &ReadTransaction,

@@ -1,30 +1,34 @@
-//! The agent's durable memory: one redb file, one transaction per checkpoint. Knows how rows
-//! are written, not what they mean. Next: `recovery.rs`.
+//! The agent's checkpoint: one redb file, with one transaction per commit. The core decides which
+//! rows are written together.
 //!
-//! Layout of `<work dir>/meta/agent.redb`, format version 3. Values are MessagePack with field
-//! names, so fields can be added; a reader refuses a higher version.
+//! - `row.rs`, `load.rs`: writing and reading rows
+//! - `overlay.rs`: opens the file without modifying it
+//! - `preallocated.rs`, `free_space.rs`: keep commits working on a full disk
+//! - `error.rs`: errors
+//!
+//! The file is `<work dir>/meta/agent.redb`, format version 3. Values are MessagePack with field
+//! names, so fields can be added. A higher version is rejected.
 //!
 //! | table | key | value |
 //! |---|---|---|
 //! | `meta` | `version`, `checkpoint_id`, `boot_counter`, `boot_id`, `info` | one each |
 //! | `meta` | `agent_id`, `fence`, `masters`, `applied`, `failed` | one each |
 //! | `resources` | resource without amount, mount and creator | (resource, shares) |
-//! | `intents` | seq | order begun but not settled |
-//! | `settled` | seq | outcome not acknowledged, with its operation |
-//! | `volumes` | role, volume id | order that made it; device, inode and birth of its directory |
-//! | `frameworks` | framework id | its info, what counts of it, whether it is gone |
-//! | `executors` | framework id, executor id | its info, its run |
-//! | `heard` | framework id, executor id | number of the last word of its supervisor |
-//! | `tasks` | framework id, task id | its info, its executor, the order that launched it |
-//! | `statuses` | framework id, task id | its state, and the statuses not acknowledged |
+//! | `intents` | seq | order that is started but not settled |
+//! | `settled` | seq | unacknowledged outcome, with its operation |
+//! | `volumes` | role, volume id | creating order; device, inode and birth of the directory |
+//! | `frameworks` | framework id | info, traits, whether it was removed |
+//! | `executors` | framework id, executor id | info, container id |
+//! | `heard` | framework id, executor id | number of the last processed supervisor event |
+//! | `tasks` | framework id, task id | info, executor, launch order |
+//! | `statuses` | framework id, task id | state, unacknowledged statuses |
 //!
-//! The rows of `resources` are the total at `applied`. An order costs the rows that it touches,
-//! however many reservations the agent has. Version 1 had no table `resources`: the total was
-//! `total` in `meta` with the orders of `journal` folded over it. Version 2 had no tasks. Both are
-//! read, and the next start writes version 3.
+//! `resources` holds the total at `applied`, so an order writes only the rows that it touches.
+//! Version 1 stored the total as `total` in `meta` plus the orders in `journal`, and version 2 had
+//! no tasks. Both are readable and are upgraded at the next start.
 //!
-//! Beside it, `meta/checkpoint_id` holds the same id as text: it tells a lost file from a fresh
-//! work directory. Both files are readable by the agent's user only: tasks carry secrets.
+//! `meta/checkpoint_id` repeats the id as text, to distinguish a lost checkpoint from a new work
+//! directory. Only the agent's user can read the two files, because tasks carry secrets.
 
 mod error;
 pub(crate) mod free_space;
@@ -38,7 +42,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// A file of the checkpoint, where it is none of the system's.
+/// A custom storage backend for the checkpoint, used by simulations.
 pub use redb::StorageBackend as Storage;
 use redb::{
     Builder, Database, DatabaseError, ReadableDatabase as _, StorageError, TableDefinition,
@@ -58,7 +62,7 @@ use crate::storage::failpoint;
 
 /// The format this program writes, and the highest that it reads.
 const FORMAT_VERSION: u64 = 3;
-/// Page cache of the store: its file is small.
+/// The size of redb's page cache; the file is small.
 const CACHE_BYTES: usize = 4 << 20;
 /// Permissions of the files.
 const PRIVATE: u32 = 0o600;
@@ -75,25 +79,25 @@ const HEARD: TableDefinition<'_, (&str, &str), u64> = TableDefinition::new("hear
 const TASKS: TableDefinition<'_, (&str, &str), &[u8]> = TableDefinition::new("tasks");
 const STATUSES: TableDefinition<'_, (&str, &str), &[u8]> = TableDefinition::new("statuses");
 
-/// What the checkpoint held when it was opened.
+/// The content of the checkpoint when it was opened.
 #[derive(Debug)]
 pub(crate) struct Stored {
-    /// Random name of the work directory.
+    /// The random id of the work directory.
     pub(crate) checkpoint_id: CheckpointId,
-    /// Starts so far.
+    /// The number of starts so far.
     pub(crate) boot_counter: u64,
-    /// Boot of the host at the last start, and what the agent said of itself then.
+    /// The host's boot id and the agent's info at the last start.
     pub(crate) last_start: Option<(String, AgentInfo)>,
-    /// What the core needs.
+    /// The core's durable state.
     pub(crate) memory: Memory,
-    /// Everything the agent has, at `memory.applied_seq`.
+    /// All resources at `memory.applied_seq`.
     pub(crate) total: Resources,
-    /// Format that its rows stand in.
+    /// The format version of the rows.
     version: u64,
 }
 
 impl Stored {
-    /// What a fresh work directory holds.
+    /// Returns the content of a new checkpoint.
     pub(crate) fn fresh(checkpoint_id: CheckpointId) -> Self {
         Self {
             checkpoint_id,
@@ -106,37 +110,37 @@ impl Stored {
     }
 }
 
-/// What is written once at each start.
+/// The values that are written once at each start.
 #[derive(Debug)]
 pub(crate) struct Start<'a> {
-    /// What the checkpoint holds.
+    /// The current content of the checkpoint.
     pub(crate) stored: &'a Stored,
     /// This start's number.
     pub(crate) boot_counter: u64,
-    /// Boot of the host.
+    /// The host's boot id.
     pub(crate) boot_id: &'a str,
-    /// What the agent says of itself.
+    /// The agent's current info.
     pub(crate) info: &'a AgentInfo,
-    /// The total over these resources.
+    /// The total, based on the currently declared resources.
     pub(crate) total: &'a Resources,
-    /// Whether the agent gives up the name it had.
+    /// Whether to delete the stored agent id.
     pub(crate) forgets_agent_id: bool,
 }
 
-/// The open store.
+/// The open checkpoint database.
 #[derive(Debug)]
 pub(crate) struct Checkpoint {
     database: Database,
 }
 
-/// The file of a work directory.
+/// Returns the path of a work directory's checkpoint.
 pub(crate) fn path_of(work_dir: &Path) -> PathBuf {
     work_dir.join("meta/agent.redb")
 }
 
 impl Checkpoint {
-    /// Checks and reads the checkpoint of `work_dir` without changing anything; none when the
-    /// work directory is fresh.
+    /// Verifies and reads the checkpoint without modifying it. Returns `None` for a new work
+    /// directory.
     pub(crate) fn look(work_dir: &Path) -> Result<Option<Stored>, OpenError> {
         let path = path_of(work_dir);
         let named = named_id(work_dir)?;
@@ -165,7 +169,7 @@ impl Checkpoint {
         }
     }
 
-    /// Opens the checkpoint of `work_dir`, which [`Self::look`] has found good, or makes it.
+    /// Opens or creates the checkpoint for writing. [`Self::inspect`] must have accepted it.
     pub(crate) fn open(work_dir: &Path, checkpoint_id: &CheckpointId) -> Result<Self, OpenError> {
         let path = path_of(work_dir);
         if is_absent(&path)? {
@@ -174,7 +178,8 @@ impl Checkpoint {
         let database = open_database(work_dir, &path)?;
         let name = work_dir.join(NAME);
         if is_absent(&name)? {
-            // Renamed into place: an empty file would make the checkpoint look like another's.
+            // Rename into place: a crash must not leave an empty file, which would look like an id
+            // mismatch.
             let draft = name.with_extension("new");
             fs::write(&draft, format!("{checkpoint_id}\n")).map_err(|source| io(&draft, source))?;
             sync(&draft)?;
@@ -182,7 +187,7 @@ impl Checkpoint {
             failpoint::pass("the id stands beside the checkpoint");
             sync(&work_dir.join("meta"))?;
         }
-        // Earlier agents left both readable by everybody.
+        // Older agents left both files world-readable.
         for file in [&path, &name] {
             let closed = fs::set_permissions(file, Permissions::from_mode(PRIVATE));
             closed.map_err(|source| io(file, source))?;
@@ -190,7 +195,7 @@ impl Checkpoint {
         Ok(Self { database })
     }
 
-    /// Opens the checkpoint in a file that is none of the system's, or makes it there.
+    /// Opens or creates a checkpoint on a custom storage backend.
     pub(crate) fn open_on(
         file: impl Storage,
         fresh: impl FnOnce() -> CheckpointId,
@@ -205,7 +210,7 @@ impl Checkpoint {
         Ok((Self { database }, stored))
     }
 
-    /// Notes a start: the rows of the total that differ are written.
+    /// Records a start, updates the changed rows of the total and upgrades the format.
     pub(crate) fn start(&self, start: &Start<'_>) -> Result<(), StorageFailure> {
         let transaction = self.database.begin_write()?;
         let old = &start.stored.total;
@@ -249,7 +254,7 @@ impl Checkpoint {
     }
 }
 
-/// The rows that make one total into the other.
+/// Returns the write that turns one total into the other.
 fn changed(old: &Resources, new: &Resources) -> Write {
     let missing = |from: &Resources, set: &Resources| -> Vec<_> {
         let entries = from.entries().filter(|(resource, count)| {
@@ -261,10 +266,10 @@ fn changed(old: &Resources, new: &Resources) -> Write {
     Write::Entries { removed, put: missing(new, old) }
 }
 
-/// Name of the work directory as text.
+/// The file that holds the checkpoint id as text.
 const NAME: &str = "meta/checkpoint_id";
 
-/// The id stored in `meta/checkpoint_id` of `work_dir`.
+/// Reads the id in `meta/checkpoint_id`, if the file exists.
 pub(crate) fn named_id(work_dir: &Path) -> Result<Option<String>, OpenError> {
     let path = work_dir.join(NAME);
     match fs::read(&path) {
@@ -274,7 +279,7 @@ pub(crate) fn named_id(work_dir: &Path) -> Result<Option<String>, OpenError> {
     }
 }
 
-/// What shows that the work directory had a checkpoint.
+/// Returns evidence that the work directory once had a checkpoint, if there is any.
 fn trace(work_dir: &Path, named: Option<&str>) -> Option<String> {
     if let Some(id) = named {
         return Some(format!("{NAME} names {id}"));
@@ -284,8 +289,8 @@ fn trace(work_dir: &Path, named: Option<&str>) -> Option<String> {
     entries.next().map(|_| format!("{} holds volumes", volumes.display()))
 }
 
-/// Makes the file under another name first, so that a half-made one is never taken for a
-/// checkpoint; file and directories are durable when this returns.
+/// Creates the file under a temporary name and renames it, so that a partial file is never taken
+/// for a checkpoint. The file and its directories are durable on return.
 fn create(work_dir: &Path, path: &Path, checkpoint_id: &CheckpointId) -> Result<(), OpenError> {
     let directory = work_dir.join("meta");
     fs::create_dir_all(&directory).map_err(|source| io(&directory, source))?;
@@ -309,7 +314,7 @@ fn create(work_dir: &Path, path: &Path, checkpoint_id: &CheckpointId) -> Result<
     sync(work_dir)
 }
 
-/// The rows of a checkpoint that has seen no start.
+/// Writes the initial rows of a new checkpoint.
 fn fill(database: &Database, checkpoint_id: &CheckpointId) -> Result<(), StorageFailure> {
     let transaction = database.begin_write()?;
     {
@@ -330,7 +335,7 @@ fn sync(path: &Path) -> Result<(), OpenError> {
     synced.map_err(|source| io(path, source))
 }
 
-/// A link that leads nowhere is there, and is no fresh start.
+/// Returns whether nothing exists at `path`. A dangling link counts as present.
 fn is_absent(path: &Path) -> Result<bool, OpenError> {
     match fs::symlink_metadata(path) {
         Ok(_) => Ok(false),
@@ -339,7 +344,7 @@ fn is_absent(path: &Path) -> Result<bool, OpenError> {
     }
 }
 
-/// Opens the file itself. A pipe or device in its place would be waited for without end.
+/// Opens the file after checking its type, because a pipe or device could block forever.
 fn open_file(path: &Path) -> Result<File, OpenError> {
     let corrupt = |what: &str| OpenError::Corrupt { path: text(path), what: what.to_owned() };
     let found = fs::metadata(path).map_err(|source| match source.kind() {

@@ -1,6 +1,5 @@
-//! Looks at a checkpoint file without changing a byte of it: what the store would write, such as
-//! a repair after a crash, goes to memory. So a start that is refused leaves the work directory
-//! as it found it. Knows pages, not rows. Next: `load.rs`.
+//! A copy-on-write redb backend that leaves the file unchanged. Writes, such as a repair after a
+//! crash, go to memory, so a refused start does not modify the checkpoint.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use redb::StorageBackend;
 use redb::backends::FileBackend;
 
-/// Unit of what is kept in memory.
+/// The size of an in-memory page.
 const PAGE_BYTES: usize = 4_096;
 
 /// The locking methods of a `StorageBackend`, passed on to its field `file`.
@@ -31,7 +30,7 @@ macro_rules! delegate_locks {
 }
 pub(super) use delegate_locks;
 
-/// A file as it is, with changes beside it. Takes the same locks as the store itself.
+/// A file with in-memory changes on top. It takes the same locks as redb's file backend.
 #[derive(Debug)]
 pub(super) struct Overlay {
     file: FileBackend,
@@ -40,16 +39,16 @@ pub(super) struct Overlay {
 
 #[derive(Debug)]
 struct Changes {
-    /// Length of what is seen.
+    /// The apparent length.
     len: u64,
-    /// Bytes of the file that are still seen: shrinking hides what is behind.
+    /// The length of the file's visible prefix; shrinking hides the rest.
     file_len: u64,
     /// Pages that differ from the file, by number.
     pages: BTreeMap<u64, Box<[u8; PAGE_BYTES]>>,
 }
 
 impl Overlay {
-    /// Looks at `file`, which must be open for writing, as the locks ask for it.
+    /// Wraps `file`, which must be open for writing because the locks require it.
     pub(super) fn new(file: File) -> io::Result<Self> {
         let len = file.metadata()?.len();
         let file = FileBackend::new(file).map_err(io::Error::other)?;
@@ -57,7 +56,7 @@ impl Overlay {
         Ok(Self { file, changes: Mutex::new(changes) })
     }
 
-    /// Bytes of the file itself; zeros behind what is seen of it.
+    /// Reads from the underlying file, with zeros beyond its visible prefix.
     fn read_file(&self, changes: &Changes, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let there = changes.file_len.saturating_sub(offset);
         let there = usize::try_from(there).unwrap_or(usize::MAX).min(out.len());
@@ -67,7 +66,7 @@ impl Overlay {
     }
 }
 
-/// The pages that a stretch of bytes touches: number, where in the page, how many bytes.
+/// Splits a byte range into (page number, offset in the page, length).
 fn stretches(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, usize)> {
     let mut done = 0;
     std::iter::from_fn(move || {
@@ -110,7 +109,7 @@ impl StorageBackend for Overlay {
         let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let changes = &mut *changes;
         changes.file_len = changes.file_len.min(len);
-        // What comes back when the length grows again must be zeros.
+        // Truncated bytes must read as zeros if the length grows again.
         let first_gone = len.div_ceil(PAGE_BYTES as u64);
         changes.pages.split_off(&first_gone);
         let start = usize::try_from(len % PAGE_BYTES as u64).unwrap_or_default();

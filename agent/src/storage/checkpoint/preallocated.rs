@@ -21,7 +21,7 @@ use super::overlay::delegate_locks;
 /// Bytes allocated beyond the end of the file.
 const AHEAD_BYTES: u64 = 1 << 20;
 
-/// A file for redb.
+/// A redb backend that preallocates its blocks.
 #[derive(Debug)]
 pub(super) struct Preallocated {
     file: FileBackend,
@@ -35,9 +35,9 @@ pub(super) struct Preallocated {
 struct Extent {
     /// The length that redb has asked for.
     logical: u64,
-    /// The length on the disk; never less.
+    /// The length on disk; never less than `logical`.
     physical: u64,
-    /// Whether nothing is left to allocate.
+    /// Whether preallocation is complete or unsupported.
     is_allocated: bool,
 }
 
@@ -57,14 +57,16 @@ impl Preallocated {
         self.extent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// On a full disk this is tried again at the next sync; writes may succeed without it.
+    /// Preallocates blocks. On a full disk this is retried at the next sync; writes may still
+    /// succeed.
     fn allocate(&self, extent: &mut Extent) {
         let len = extent.physical + AHEAD_BYTES;
         let allocated = rustix::fs::fallocate(&self.descriptor, FallocateFlags::KEEP_SIZE, 0, len);
         extent.is_allocated = !matches!(allocated, Err(Errno::NOSPC | Errno::DQUOT | Errno::INTR));
     }
 
-    /// Copy-on-write file systems need new blocks for every write: those get the headroom.
+    /// Retries a write after freeing the headroom. Copy-on-write file systems need new blocks for
+    /// every write.
     fn with_headroom(&self, change: impl Fn() -> io::Result<()>) -> io::Result<()> {
         match change() {
             Err(error)
@@ -90,7 +92,7 @@ impl StorageBackend for Preallocated {
     fn set_len(&self, len: u64) -> io::Result<()> {
         const ZEROS: &[u8] = &[0; 4_096];
         let mut extent = self.extent();
-        // What comes back into use must read as zeros.
+        // A region that is reused must read as zeros.
         let end = len.min(extent.physical);
         for offset in (extent.logical..end).step_by(ZEROS.len()) {
             let count = usize::try_from(end - offset).unwrap_or(usize::MAX).min(ZEROS.len());

@@ -1,5 +1,4 @@
-//! The rows of the checkpoint: what each holds, and how it is written into a transaction. Which
-//! rows belong together is the core's decision. Layout and version stand in `checkpoint.rs`.
+//! Encodes checkpoint rows and writes them into a transaction. `mod.rs` describes the layout.
 
 use std::sync::Arc;
 
@@ -25,7 +24,7 @@ pub(super) struct VolumeRow {
     create_seq: Seq,
     device: u64,
     inode: u64,
-    /// Earlier agents neither write nor read it.
+    /// Older agents neither write nor read this field.
     #[serde(default)]
     birth: Option<u64>,
 }
@@ -44,7 +43,7 @@ impl From<VolumeRow> for VolumeRecord {
     }
 }
 
-/// Value of the table `settled`. The operation is there since version 2.
+/// Value of the table `settled`. Format 2 added the operation.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SettledRow {
     seq: Seq,
@@ -68,8 +67,8 @@ impl From<SettledRow> for Ended {
     }
 }
 
-/// Key of a resource in the table `resources`: all that it has but what may change while the
-/// entry stays the same one, which are its amount and, for a volume, its mount and creator.
+/// Returns a resource's key in the table `resources`. It omits what can change within one entry:
+/// the amount and, for a volume, its mount and creator.
 pub(super) fn key(resource: &Resource) -> Vec<u8> {
     let mut resource = resource.clone();
     if !resource.shared && !resource.is_indivisible() {
@@ -88,7 +87,7 @@ pub(super) fn key(resource: &Resource) -> Vec<u8> {
     encode(&resource)
 }
 
-/// Puts one row into the transaction, or takes it out.
+/// Applies one write to the transaction.
 pub(super) fn write(transaction: &WriteTransaction, row: &Write) -> Result<(), StorageFailure> {
     let put = |key: &str, value: &[u8]| -> Result<(), StorageFailure> {
         transaction.open_table(META)?.insert(key, value)?;

@@ -1,4 +1,4 @@
-//! The file: reopened, damaged, newer, taken.
+//! Tests reopening, locking, upgrading and corrupting the checkpoint file.
 
 use resources::cluster::message::{Fence, Order, Outcome, Settled};
 use resources::format::parse;
@@ -110,7 +110,7 @@ fn info() -> AgentInfo {
     }
 }
 
-/// What version 1 left behind: a total, and a journal to be folded over it.
+/// Format 1 stored a total and a journal of orders to apply to it.
 #[test]
 fn version_1_is_read_and_the_next_start_writes_version_3() {
     let folder = tempfile::tempdir().unwrap();
@@ -217,7 +217,7 @@ fn looking_changes_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let (checkpoint, _) = open(folder.path(), "k1").unwrap();
     checkpoint.commit(&[Write::Fence(fence(7))]).unwrap();
-    // As a killed process leaves it: the store repairs such a file when it opens it.
+    // Capture the file as a killed process leaves it; redb repairs such a file on open.
     let killed = fs::read(path_of(folder.path())).unwrap();
     drop(checkpoint);
     fs::write(path_of(folder.path()), &killed).unwrap();
@@ -226,7 +226,7 @@ fn looking_changes_nothing() {
     assert_eq!(fs::read(path_of(folder.path())).unwrap(), killed);
 }
 
-/// One flipped bit anywhere is found, or was in a place that holds nothing.
+/// Every flipped bit is either detected or in unused space.
 #[test]
 fn flipped_bits_are_found() {
     let folder = tempfile::tempdir().unwrap();
@@ -269,7 +269,7 @@ fn flipped_bits_are_found() {
 }
 
 mod faulty {
-    //! A disk in memory that fails at a chosen call, and at every later one.
+    //! An in-memory disk that fails from a chosen call onwards.
 
     use std::io;
     use std::sync::Arc;
@@ -281,7 +281,7 @@ mod faulty {
     #[derive(Debug, Clone)]
     pub(super) struct Disk {
         pub(super) bytes: Arc<Mutex<Vec<u8>>>,
-        /// Changing calls until the failure.
+        /// The number of writes, syncs and resizes left before the failure.
         pub(super) left: Arc<AtomicUsize>,
     }
 
@@ -319,8 +319,8 @@ mod faulty {
     }
 }
 
-/// A disk that is full from its n-th call on: the checkpoint says so, and what it held before
-/// is there as a whole afterwards.
+/// If the disk fills up at any point, the commit fails and the checkpoint holds either the old or
+/// the new state in full.
 #[test]
 fn full_disk_leaves_the_last_checkpoint() {
     use std::sync::Arc;

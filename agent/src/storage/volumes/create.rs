@@ -1,8 +1,8 @@
-//! CREATE: makes the directories of new volumes. A new volume never holds the data of an earlier
-//! one. Such leftovers are recognised by their stamp and moved to
-//! `<root>/.leftovers/<order>-<n>/<role>/<id>`, where nothing removes them. Nothing can be moved
-//! off a MOUNT disk, so there the CREATE fails. Files that an operator has put into an unstamped
-//! directory become the volume's, as in Mesos.
+//! Creates the directories of new volumes. A new volume never contains the data of an earlier one:
+//! such leftovers are recognised by their stamp and moved to
+//! `<root>/.leftovers/<order>-<n>/<role>/<id>`, where only an operator deletes them. On a MOUNT
+//! disk they cannot be moved, so the CREATE fails. Files that an operator put into an unstamped
+//! directory become part of the volume, as in Mesos.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -40,18 +40,18 @@ struct Wanted {
 /// The action that a CREATE takes on an existing directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Existing {
-    /// A later order of the replayed batch has made it: it is left as it is.
+    /// A later order created it, so a replay leaves it unchanged.
     Later,
     /// It becomes the volume, with its files and its owner.
     Adopted,
-    /// An earlier volume left it empty: it is used again.
+    /// An earlier volume left it empty, so it is reused.
     Vacant,
     /// It holds the data of an earlier volume.
     Leftover,
 }
 
 impl Volumes {
-    /// Makes the directories of all `volumes`, or of none. The error is the reason for the user.
+    /// Creates the directories of all `volumes`, or of none. The error is the reason for the user.
     pub(crate) fn create(
         &self,
         seq: Seq,
@@ -62,21 +62,22 @@ impl Volumes {
         let markers = self.create_all(seq, volumes, attempt, &mut made);
         if markers.is_err() {
             for (parent, name) in made.iter().rev() {
-                // Only an empty directory goes, and only one made just now.
+                // Roll back only the directories that this call created, and only if they are
+                // empty.
                 if let Err(errno) = rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR) {
-                    warn!(?name, %errno, "a directory of a failed CREATE stays behind");
+                    warn!(?name, %errno, "cannot remove a directory of a failed CREATE");
                 }
             }
         }
         markers
     }
 
-    /// Directories of leftovers on all disks, as last counted.
+    /// Returns the last count of leftover directories on all disks.
     pub(crate) fn leftovers(&self) -> usize {
         self.leftovers.load(Ordering::Relaxed)
     }
 
-    /// Counts them again; an operator may have removed some.
+    /// Recounts the leftovers; an operator may have removed some.
     pub(crate) fn count_leftovers(&self) {
         let roots = self.roots.iter().filter(|(_, kind)| **kind == Root::Directories);
         let count = |root: &Path| fs::read_dir(root.join(LEFTOVERS)).map_or(0, Iterator::count);
@@ -103,15 +104,15 @@ impl Volumes {
             };
             prepared.push((wanted, existing));
         }
-        // Stamped only now: a CREATE that fails must not turn an operator's files into leftovers.
+        // Stamp last: a failed CREATE must not turn an operator's files into leftovers.
         let finish = |(wanted, existing): &(Wanted, Existing)| {
             self.finish(wanted, *existing).map_err(wanted.failure())
         };
         prepared.iter().map(finish).collect()
     }
 
-    /// Agents may share the root of a PATH disk. Another one's volume is not a leftover for as long
-    /// as that agent may still use it.
+    /// Fails if the directory is a volume of another agent that shares this PATH disk and may still
+    /// use it.
     fn check_unclaimed(&self, place: &Place) -> Result<(), String> {
         let found = place.open().and_then(|directory| Found::read(place, &directory)).ok();
         let stamp = found.as_ref().and_then(Found::original);
@@ -169,7 +170,7 @@ impl Volumes {
     fn examine(&self, wanted: &Wanted, directory: &OwnedFd) -> rustix::io::Result<Existing> {
         let found = Found::read(&wanted.place, directory)?;
         let own = found.original().filter(|stamp| stamp.owner == self.owner);
-        // The masters send a CREATE once; only the agent's own replay may find its work done.
+        // Masters send a CREATE only once, so only a replay or recreation can find it already done.
         match own.filter(|_| wanted.attempt != Attempt::Ordered) {
             Some(stamp) if stamp.seq > wanted.seq => return Ok(Existing::Later),
             Some(stamp) if stamp.seq == wanted.seq => return Ok(Existing::Adopted),
@@ -180,13 +181,14 @@ impl Volumes {
         if entries.iter().all(|name| is_mount && name.as_bytes() == b"lost+found") {
             return Ok(if found.is_stamped { Existing::Vacant } else { Existing::Adopted });
         }
-        // A directory's path names its volume; a mount has held whichever its stamp names.
+        // A directory's path identifies its volume. For a mount, only the stamp does.
         let is_this_volume =
             |stamp: &Stamp| stamp.volume.as_ref().is_none_or(|v| *v == wanted.name);
         let is_recreated = wanted.attempt == Attempt::Recreated
             && (!is_mount || found.stamps().all(is_this_volume));
         let was_emptied = found.original().is_some_and(|stamp| stamp.is_destroyed);
-        // On a mount that takes no stamp, an earlier volume's files look like an operator's.
+        // On a mount that cannot be stamped, an earlier volume's files are indistinguishable from
+        // an operator's.
         let may_be_used = found.is_stamped || (is_mount && !stamp::is_supported(directory));
         if may_be_used && !is_recreated && !was_emptied {
             return Ok(Existing::Leftover);
@@ -221,7 +223,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// Closes the directory to other users, stamps it, and makes both durable.
+    /// Restricts the directory's permissions, stamps it, and syncs it.
     fn finish(&self, wanted: &Wanted, existing: Existing) -> rustix::io::Result<Marker> {
         let directory = wanted.place.open()?;
         let marker = marker_of(&directory)?;

@@ -1,6 +1,5 @@
-//! Directories by their descriptors: steps below a trusted root that follow no symbolic link and
-//! leave no file system, and are durable when they return. Knows no volumes. Next:
-//! `checkpoint.rs`.
+//! Directory operations on file descriptors below a trusted root. They follow no symbolic links and
+//! cross no mount points, and new directories are durable on return.
 
 use std::ffi::{CString, OsStr};
 use std::os::fd::OwnedFd;
@@ -14,18 +13,18 @@ use crate::core::event::Marker;
 use crate::storage::failpoint;
 
 pub(super) const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::CLOEXEC).union(OFlags::RDONLY);
-/// Below the root: no link, and no file system mounted on the way, also none bound from here.
+/// Resolution flags that forbid symbolic links and mount points, including bind mounts.
 const BELOW: ResolveFlags =
     ResolveFlags::BENEATH.union(ResolveFlags::NO_SYMLINKS).union(ResolveFlags::NO_XDEV);
 /// Permissions of the directories above a volume, through which its task's user must pass.
 const TRAVERSABLE: Mode = Mode::from_raw_mode(0o755);
 
-/// What to do about a directory that is not there.
+/// The handling of a missing directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Missing {
-    /// Make it, traversable by everybody.
+    /// Create it with mode 0755.
     Make,
-    /// Make it, closed to other users.
+    /// Create it with mode 0700.
     MakePrivate,
     Report,
 }
@@ -36,7 +35,7 @@ pub(crate) fn open_root(root: &Path) -> rustix::io::Result<OwnedFd> {
 
 pub(super) fn open_below(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<OwnedFd> {
     match rustix::fs::openat2(parent, name, DIRECTORY, Mode::empty(), BELOW) {
-        // Kernels before 5.6, and sandboxes that do not know the call.
+        // Fallback for kernels before 5.6 and sandboxes that block `openat2`.
         Err(Errno::NOSYS | Errno::PERM) => {
             let flags = DIRECTORY.union(OFlags::NOFOLLOW);
             let directory = rustix::fs::openat(parent, name, flags, Mode::empty())?;
@@ -66,14 +65,14 @@ pub(super) fn marker_of(file: &OwnedFd) -> rustix::io::Result<Marker> {
     Ok(Marker { device, inode, birth: (birth != 0).then_some(birth) })
 }
 
-/// Whether the kernel says that no file system is mounted on this directory.
+/// Returns true only if the kernel confirms that this directory is not a mount root.
 pub(super) fn is_unmounted(directory: &OwnedFd) -> bool {
     let stat = rustix::fs::statx(directory, "", AtFlags::EMPTY_PATH, StatxFlags::empty());
     let denied = stat.map(|stat| stat.stx_attributes_mask.difference(stat.stx_attributes));
     denied.is_ok_and(|denied| denied.contains(StatxAttributes::MOUNT_ROOT))
 }
 
-/// Opens the parent of `below`, step by step.
+/// Opens the parent of `below`, one component at a time.
 pub(super) fn open_parent(
     root: &Path,
     below: &Path,
@@ -96,7 +95,7 @@ pub(super) fn open_parent(
     Ok(directory)
 }
 
-/// Opens `below`. Where it is a symbolic link the error is `LOOP`, on every kernel.
+/// Opens `below`. A symbolic link gives `LOOP` on every kernel.
 pub(super) fn open_path(root: &Path, below: &Path) -> rustix::io::Result<OwnedFd> {
     let name = below.file_name().ok_or(Errno::INVAL)?;
     let parent = open_parent(root, below, Missing::Report)?;
@@ -107,7 +106,7 @@ pub(super) fn open_path(root: &Path, below: &Path) -> rustix::io::Result<OwnedFd
     }
 }
 
-/// Makes a directory durably, with this mode whatever the umask; tells whether it is new.
+/// Durably creates a directory with this mode, regardless of the umask. Returns whether it is new.
 pub(super) fn make_below(parent: &OwnedFd, name: &OsStr, mode: Mode) -> rustix::io::Result<bool> {
     let is_new = match rustix::fs::mkdirat(parent, name, mode) {
         Ok(()) => true,
@@ -123,7 +122,7 @@ pub(super) fn make_below(parent: &OwnedFd, name: &OsStr, mode: Mode) -> rustix::
     Ok(is_new)
 }
 
-/// Opens a directory that is closed to other users; makes it, or closes it, if need be.
+/// Opens a directory, creating it if needed, and sets its mode to 0700.
 pub(super) fn make_private(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<OwnedFd> {
     make_below(parent, name, Mode::RWXU)?;
     let directory = open_below(parent, name)?;
@@ -131,14 +130,14 @@ pub(super) fn make_private(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result
     Ok(directory)
 }
 
-/// Closes a directory to other users. Only its owner can, and it is usable without.
+/// Sets the mode to 0700. A failure is only logged, because the directory remains usable.
 pub(super) fn close_to_others(directory: &OwnedFd) {
     if let Err(errno) = rustix::fs::fchmod(directory, Mode::RWXU) {
         tracing::warn!(%errno, "cannot close a directory to other users");
     }
 }
 
-/// Takes a directory back from the user of its last task, and closes it to other users.
+/// Makes the agent's user the owner of a directory again, with mode 0700.
 pub(super) fn reclaim(directory: &OwnedFd) {
     let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
     if let Err(errno) = rustix::fs::fchown(directory, Some(uid), Some(gid)) {
@@ -147,7 +146,7 @@ pub(super) fn reclaim(directory: &OwnedFd) {
     close_to_others(directory);
 }
 
-/// `name`, or `name.<n>` when it is taken.
+/// Returns `name`, or `name.<n>` if that is taken.
 pub(super) fn free_name(directory: &OwnedFd, name: &str) -> rustix::io::Result<String> {
     let mut candidate = name.to_owned();
     let mut n = 0_u32;
@@ -158,7 +157,7 @@ pub(super) fn free_name(directory: &OwnedFd, name: &str) -> rustix::io::Result<S
     Ok(candidate)
 }
 
-/// Whether something stands under this name, whatever it is.
+/// Returns whether an entry of any type has this name.
 pub(super) fn exists(directory: &OwnedFd, name: &OsStr) -> rustix::io::Result<bool> {
     match kind_of(directory, name) {
         Ok(_) => Ok(true),
@@ -167,13 +166,13 @@ pub(super) fn exists(directory: &OwnedFd, name: &OsStr) -> rustix::io::Result<bo
     }
 }
 
-/// What kind of thing stands under this name.
+/// Returns the type of an entry without following links.
 fn kind_of(directory: &OwnedFd, name: impl rustix::path::Arg) -> rustix::io::Result<FileType> {
     let stat = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
     Ok(FileType::from_raw_mode(stat.st_mode))
 }
 
-/// The names of at most `most` entries.
+/// Returns the names of at most `limit` entries.
 pub(super) fn some_entries(directory: &OwnedFd, most: usize) -> rustix::io::Result<Vec<CString>> {
     let mut names = Vec::new();
     for entry in Dir::read_from(directory)? {

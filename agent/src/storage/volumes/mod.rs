@@ -1,13 +1,17 @@
-//! Volume directories on ROOT, PATH and MOUNT disks (spec §7.6). Every change is durable when
-//! its function returns, and every function may run again after a crash at any point. Knows
-//! directories, not orders or sessions.
+//! Manages volume directories on ROOT, PATH and MOUNT disks. Every change is durable when its
+//! function returns, and every function can be repeated after a crash at any point.
 //!
-//! The disk's own root is trusted, as the operator named it; below it no symbolic link is ever
-//! followed and no other file system entered (`directory.rs`, `removal.rs`). A CREATE makes an
-//! empty directory and stamps it (`create.rs`). A DESTROY moves a directory to
-//! `<root>/.trash/<checkpoint id>/<seq>-<n>` (`trash.rs`), and only when its stamp or its inode
-//! shows it to be the one on record (`stamp.rs`). Agents that share the root of a PATH disk empty
-//! only the trash of their own name.
+//! A CREATE makes a directory and stamps it. A DESTROY moves it to `<root>/.trash/<checkpoint
+//! id>/<seq>-<n>`, but only if its stamp or inode matches the record; a MOUNT disk is emptied in
+//! place. Agents that share a PATH disk each empty only their own trash.
+//!
+//! - `create.rs`: CREATE, and the data left by earlier volumes
+//! - `stamp.rs`: identifies directories across reboots and restores
+//! - `trash.rs`: moves directories to the trash and empties it
+//! - `directory.rs`, `removal.rs`: directory operations on file descriptors
+//!
+//! Only a disk's root is trusted. Below it, no symbolic link is followed and no other file system
+//! is entered. See `docs/reference/agents.md`.
 
 mod create;
 pub(crate) mod directory;
@@ -37,13 +41,12 @@ use crate::core::event::{Marker, VolumeKey, VolumeRecord};
 use crate::startup::disks::root_of;
 use crate::storage::failpoint;
 
-/// Folder at the root of a disk for directories that wait to be removed.
+/// The directory at a disk's root for volumes that await deletion.
 pub(crate) const TRASH: &str = ".trash";
-/// Folder at the root of a disk for the data of earlier volumes that a CREATE found.
+/// The directory at a disk's root for data of earlier volumes that a CREATE found.
 pub(crate) const LEFTOVERS: &str = ".leftovers";
 
-/// The disk failed, or a directory cannot be removed. The process aborts and tries again at its
-/// next start.
+/// A failure to remove a volume. The process aborts and retries at its next start.
 #[derive(Debug, Error)]
 #[error("{path}: cannot {act}: {source}")]
 pub(crate) struct VolumeFailure {
@@ -56,24 +59,24 @@ pub(crate) struct VolumeFailure {
 #[derive(Debug, Clone)]
 pub(crate) struct Volumes {
     work_dir: PathBuf,
-    /// Name of the agent's own part of each trash.
+    /// The id that names this agent's stamps and trash directories.
     owner: CheckpointId,
-    /// Roots of the disks, with what stands there.
+    /// The roots of all disks.
     roots: BTreeMap<PathBuf, Root>,
-    /// Entries of all folders of leftovers; shared among clones.
+    /// The number of leftover entries on all disks, shared among clones.
     leftovers: Arc<AtomicUsize>,
 }
 
-/// The root of a disk.
+/// The kind of a disk root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Root {
     /// Its volumes are directories, and it may hold a trash.
     Directories,
-    /// It is a volume as a whole, on this device; none when it was not mounted at the start.
+    /// The whole root is one volume, on this device; `None` if it was not mounted at startup.
     Mount(Option<u64>),
 }
 
-/// Where a volume is.
+/// The location of a volume.
 #[derive(Debug)]
 enum Place {
     /// A directory below the disk's root.
@@ -99,8 +102,7 @@ impl Place {
 }
 
 impl Volumes {
-    /// The volumes of an agent with these resources. Volumes on mounts that are `unmounted`
-    /// cannot be used.
+    /// Creates the manager for the declared disks. Volumes on unmounted MOUNT disks are unusable.
     pub(crate) fn new<'a>(
         work_dir: &Path,
         owner: &CheckpointId,
@@ -129,13 +131,13 @@ impl Volumes {
         }
     }
 
-    /// Where a volume's files are.
+    /// Returns the path of a volume's directory.
     pub(crate) fn path_of(&self, volume: &Resource) -> Result<PathBuf, String> {
         self.place(volume).map(|place| place.path())
     }
 
-    /// Whether a volume was made in the place of this one by an order after `seq`, or by another
-    /// agent. Never on a MOUNT disk that keeps no extended attributes.
+    /// Returns whether this volume's directory was created by an order after `seq` or by another
+    /// agent. Always false on a MOUNT disk without extended attributes.
     pub(crate) fn is_made_since(&self, volume: &Resource, seq: Seq) -> bool {
         let Ok(place) = self.place(volume) else { return false };
         let found = place.open().and_then(|directory| Found::read(&place, &directory));
@@ -143,7 +145,7 @@ impl Volumes {
         found.is_ok_and(|found| found.original().is_some_and(is_since))
     }
 
-    /// Takes the directories of a DESTROY out of the way.
+    /// Removes the directories of a DESTROY, skipping any that do not match their record.
     pub(crate) fn destroy(
         &self,
         seq: Seq,
@@ -162,7 +164,7 @@ impl Volumes {
                 None => Ok(Verdict::Different),
             };
             if place.open().and_then(|directory| verdict(&directory)) == Ok(Verdict::Later) {
-                info!(%volume, "left alone: a later order has made a volume in its place");
+                info!(%volume, "not removed: a later order has created a volume at this path");
                 continue;
             }
             let is_it = |directory: &OwnedFd| verdict(directory).map(|it| it == Verdict::Same);
@@ -176,8 +178,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// Whether the volume's directory is there and is the one that was made; if not, what is
-    /// wrong.
+    /// Checks that the volume's directory exists and matches its record. The error is the reason.
     pub(crate) fn look(&self, volume: &Resource, record: &VolumeRecord) -> Result<(), String> {
         let place = self.place(volume)?;
         let found = place.open().and_then(|there| self.identify(volume, record, &place, &there));
@@ -201,9 +202,8 @@ impl Volumes {
         Err(format!("{}: {wrong}", place.path().display()))
     }
 
-    /// If the volume is in its place, renews its stamps where they are outdated and gives the
-    /// marker that its directory has now. One that an earlier agent left open to other users is
-    /// closed, unless a task uses it.
+    /// Renews outdated stamps of an available volume and returns its current marker. Also restricts
+    /// the permissions of a volume from an older agent, unless a task uses it.
     pub(crate) fn refresh(
         &self,
         volume: &Resource,
@@ -234,7 +234,7 @@ impl Volumes {
         directory: &OwnedFd,
     ) -> rustix::io::Result<(Found, Verdict)> {
         let found = Found::read(place, directory)?;
-        // A backup that was restored onto the bare mount point is not on the volume's disk.
+        // A backup restored onto the bare mount point is not on the volume's disk.
         let is_beneath = matches!(place, Place::Mount(_))
             && !found.marker.is_same(record.marker)
             && is_unmounted(directory);
@@ -266,7 +266,7 @@ impl Volumes {
     }
 }
 
-/// `<role>:<id>` of a volume.
+/// Returns `<role>:<id>` of a volume.
 fn name_of(volume: &Resource) -> String {
     VolumeKey::of(volume).map(|key| key.to_string()).unwrap_or_default()
 }
@@ -288,14 +288,15 @@ fn clear_mount(
         }
         Err(errno) => return Err(fail("open the mount")(errno.into())),
     };
-    if !is_it(&directory).map_err(|e| fail("look at the mount")(e.into()))? {
-        error!(path = %root.display(), "left alone: not the mount of the destroyed volume");
+    if !is_it(&directory).map_err(|e| fail("inspect the mount")(e.into()))? {
+        error!(path = %root.display(), "not emptied: this is not the destroyed volume's mount");
         return Ok(());
     }
-    // Or its last user could write files there that the next volume would take for an operator's.
+    // Otherwise the last user could add files, which the next volume would adopt as an operator's.
     reclaim(&directory);
     empty(&directory).map_err(fail("empty the mount"))?;
-    // The stamp stays, for an old copy of the checkpoint; files put here later are no leftovers.
+    // Keep the stamp, in case a stale checkpoint is restored. `is_destroyed` marks files added
+    // later as not being leftovers.
     let place = Place::Mount(root.to_owned());
     if let Ok(found) = Found::read(&place, &directory)
         && let Some(stamp) = found.stamps().next()

@@ -18,7 +18,7 @@ const LISTED_MAX: usize = 1_024;
 
 /// A directory that the walk has left for one of its subdirectories.
 struct Ancestor {
-    /// Its device and inode, to check the way back.
+    /// Its device and inode, to verify the return through `..`.
     inode: (u64, u64),
     /// The subdirectory that the walk is in.
     entered: CString,
@@ -33,7 +33,7 @@ pub(crate) fn remove(parent: &OwnedFd, name: &CStr) -> io::Result<()> {
     remove_empty(parent, name)
 }
 
-/// Removes everything in a directory, which stays.
+/// Removes the contents of a directory.
 pub(super) fn empty(top: &OwnedFd) -> io::Result<()> {
     let mut current = top.try_clone()?;
     let mut pending = Vec::new();
@@ -69,7 +69,7 @@ fn unlink_or_open(parent: &OwnedFd, name: &CStr) -> io::Result<Option<OwnedFd>> 
     }
     let open = || open_below(parent, OsStr::from_bytes(name.to_bytes()));
     match open() {
-        // A directory may be closed to its own owner. Root never gets here.
+        // The owner may lack permissions on its own directory. Root never gets here.
         Err(Errno::ACCESS) => {
             rustix::fs::chmodat(parent, name, Mode::RWXU, AtFlags::empty())?;
             Ok(Some(open()?))
@@ -93,7 +93,7 @@ fn remove_empty(parent: &OwnedFd, name: &CStr) -> io::Result<()> {
     Ok(with_access(parent, || rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR))?)
 }
 
-/// Tries once more with all permissions if the directory denies one to its owner.
+/// Runs `operation`, and retries with mode 0700 if the directory denies access to its owner.
 fn with_access<T>(
     directory: &OwnedFd,
     act: impl Fn() -> rustix::io::Result<T>,
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
     use crate::storage::volumes::directory::open_root;
 
-    /// Deeper than any stack of recursive calls, and than the usual limit of 1,024 descriptors.
+    /// The tree is too deep for recursion and for the usual limit of 1,024 descriptors.
     #[test]
     fn removes_a_very_deep_tree_on_a_small_stack() {
         let folder = crate::tests::harness::folder();

@@ -1,5 +1,5 @@
-//! Volumes through reboots, restores, upgrades, lost records and full disks: each keeps its own
-//! data, and no other volume or user gets it.
+//! Checks that volumes keep their data across reboots, restores, upgrades, lost records and full
+//! disks, and that no other volume or user gets it.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -48,7 +48,7 @@ fn with_secret(mut rig: Rig) -> Rig {
     rig
 }
 
-/// The volume is available with its data, start after start, and a DESTROY removes the data.
+/// Asserts that the volume is available across restarts and that a DESTROY removes its data.
 fn assert_recognised(rig: &mut Rig) {
     let secret = rig.directory("v1").join("secret");
     for _ in 0..2 {
@@ -163,7 +163,7 @@ fn rewrite_record(rig: &Rig, change: impl Fn(Marker) -> Marker) -> VolumeRecord 
     record
 }
 
-/// Makes `v1` what version 0.1.0 left behind when its disk had a device number `shift` away.
+/// Rewrites `v1` in the format of version 0.1.0, with the recorded device number off by `shift`.
 fn downgrade(rig: &Rig, shift: u64, has_attribute: bool) -> bool {
     let record = rewrite_record(rig, |marker| Marker::new(marker.device + shift, marker.inode));
     let Marker { device, inode, .. } = record.marker;
@@ -204,7 +204,7 @@ fn volumes_of_the_previous_version_migrate() {
     }
 }
 
-/// An agent whose checkpoint was put back to before `v1` was created, and its next CREATE of `v1`.
+/// Returns an agent whose checkpoint was rolled back to before `v1`, and a new CREATE of `v1`.
 fn with_forgotten_volume(kind: Kind, change: impl Fn(&Rig)) -> (Rig, Order) {
     let mut rig = Rig::new(kind);
     let (reserve, create) = (rig.reserve(64), rig.create(V1));
@@ -279,7 +279,7 @@ fn mount_disk_with_data_of_a_forgotten_volume_is_refused() {
     let (create, destroy, again) = (rig.create(V1), rig.destroy(V1), rig.create(V1));
     assert_eq!(served(&rig, &create).total().volumes().count(), 1);
 
-    // The last user loses the emptied disk; files that an operator puts there are for the next.
+    // The last user loses access to the emptied disk. An operator's files go to the next volume.
     std::os::unix::fs::chown(disk.path(), Some(65_534), Some(65_534)).unwrap();
     fs::set_permissions(disk.path(), Permissions::from_mode(0o2770)).unwrap();
     served(&rig, &destroy);
@@ -364,7 +364,7 @@ fn only_the_directories_above_a_volume_are_open_to_other_users() {
     }
 }
 
-/// Takes every free block, or every free inode, as a task does that never stops writing.
+/// Uses up all free blocks or inodes, like a task that never stops writing.
 fn fill(directory: &Path, takes_inodes: bool) {
     let name = |n: u32| directory.join(format!("ballast-{}-{n}", rand::random::<u32>()));
     let size = if takes_inodes { 0 } else { 1 << 20 };

@@ -1,15 +1,15 @@
-//! The stamp says which order of which agent created a volume in a directory. It identifies the
+//! A stamp records which order of which agent created the volume in a directory. It identifies the
 //! directory when device and inode numbers cannot: device numbers change at a reboot, a restore
 //! changes inodes, and a mount keeps its root from one volume to the next.
 //!
 //! A stamp is stored twice, as JSON and never among the volume's files:
 //!
-//! - as an extended attribute of the directory, which travels with `cp -a` and `rsync -X`;
+//! - as an extended attribute of the directory, which `cp -a` and `rsync -X` preserve;
 //! - on ROOT and PATH disks also in `<root>/volumes/stamps/<role>/<id>`, for file systems and
-//!   backup tools without extended attributes. That file records its own inode, so it shows
-//!   whether the whole disk was restored or only the volume's directory was replaced.
+//!   backup tools without extended attributes. That file records its own inode, which shows whether
+//!   the whole disk was restored or only the volume's directory was replaced.
 //!
-//! Earlier agents wrote only the attribute, as `<device>:<inode>/<checkpoint id>/<order>`.
+//! Older agents wrote only the attribute, as `<device>:<inode>/<checkpoint id>/<order>`.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -28,15 +28,15 @@ use super::directory::{Missing, marker_of, open_parent};
 use crate::core::event::{Marker, VolumeRecord};
 use crate::storage::checkpoint;
 
-/// More than any stamp takes.
+/// Upper bound on the size of a stamp.
 const BYTES_MAX: usize = 4_096;
 
 /// The creator of the volume in a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stamp {
-    /// The agent's work directory.
+    /// The id of the agent's work directory.
     pub(super) owner: CheckpointId,
-    /// Where that work directory was; earlier agents did not record it.
+    /// The path of that work directory; older agents did not record it.
     pub(super) work_dir: Option<String>,
     /// Its CREATE order.
     pub(super) seq: Seq,
@@ -52,7 +52,7 @@ pub(super) struct Stamp {
 #[derive(Serialize, Deserialize)]
 struct StampFile {
     stamp: Stamp,
-    /// The file itself, when it was written.
+    /// The identity of this file when it was written.
     file: Marker,
 }
 
@@ -69,12 +69,12 @@ pub(super) enum Verdict {
     Different,
 }
 
-/// A directory in a volume's place, with its stamps.
+/// A directory at a volume's path, with its stamps.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) marker: Marker,
     attribute: Option<Stamp>,
-    /// With whether the file is a copy of the one that was written.
+    /// The stamp in the stamp file, and whether that file is a copy of the original.
     file: Option<(Stamp, bool)>,
     /// Whether there is a stamp at all, readable or not.
     pub(super) is_stamped: bool,
@@ -93,13 +93,13 @@ impl Found {
         })
     }
 
-    /// The stamps, wherever they were made.
+    /// Returns all stamps, including copied ones.
     pub(super) fn stamps(&self) -> impl Iterator<Item = &Stamp> {
         self.attribute.iter().chain(self.file.iter().map(|(stamp, _)| stamp))
     }
 
-    /// The stamp that was made on this very directory. One that was copied here with the files of
-    /// another volume says nothing about this one.
+    /// Returns the stamp that was written for this directory. A stamp copied here with another
+    /// volume's files proves nothing.
     pub(super) fn original(&self) -> Option<&Stamp> {
         self.stamps().find(|stamp| stamp.directory.is_same(self.marker))
     }
@@ -129,7 +129,7 @@ impl Found {
         }
     }
 
-    /// Whether writing `stamp` would change nothing.
+    /// Returns whether writing `stamp` would change nothing.
     pub(super) fn is_current(&self, place: &Place, stamp: &Stamp) -> bool {
         let is_it = |found: &Stamp| Stamp { is_destroyed: false, ..found.clone() } == *stamp;
         let is_filed = self.file.as_ref().is_some_and(|(found, is_copy)| is_it(found) && !is_copy);
@@ -141,7 +141,7 @@ impl Found {
 }
 
 impl Stamp {
-    /// Whether the work directory that made the stamp is known to have been wiped since.
+    /// Returns whether the work directory that wrote the stamp is known to have been wiped.
     pub(super) fn is_orphaned(&self) -> bool {
         let Some(work_dir) = &self.work_dir else { return false };
         let id = checkpoint::named_id(Path::new(work_dir));
@@ -185,12 +185,13 @@ pub(super) fn forget(root: &Path, below: &Path) {
     }
 }
 
-/// Whether a directory without a stamp could take one as an extended attribute.
+/// Returns whether an unstamped directory supports the extended attribute.
 pub(super) fn is_supported(directory: &OwnedFd) -> bool {
     rustix::fs::fsetxattr(directory, name(), b"", XattrFlags::REPLACE) == Err(Errno::NODATA)
 }
 
-/// Root gives a volume to its task's user, who must not be able to write the stamp.
+/// Returns the attribute name. Root uses the `trusted` namespace, so that the task's user, who owns
+/// the volume, cannot forge the stamp.
 pub(crate) fn name() -> &'static str {
     if rustix::process::geteuid().is_root() {
         "trusted.holdfast.made"

@@ -1,4 +1,4 @@
-//! Directories on a real file system: made, kept, moved, left alone.
+//! Tests creating, destroying and verifying directories on a real file system.
 
 use std::fs;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ fn volume(source: Option<(DiskSourceKind, &Path)>) -> Resource {
     volume
 }
 
-/// Name of the agent whose volumes these are.
+/// The checkpoint id of the agent under test.
 const OWNER: &str = "k1";
 
 struct Bench {
@@ -46,7 +46,7 @@ struct Bench {
     volumes: Volumes,
 }
 
-/// The volumes of an agent that declares the disks of these.
+/// Returns the volume manager of an agent that declares the disks of these volumes.
 fn volumes_of(owner: &str, work_dir: &Path, declared: &[&Resource]) -> Volumes {
     let owner = CheckpointId::parse(owner).unwrap();
     Volumes::new(work_dir, &owner, declared.iter().copied(), |_| false)
@@ -167,8 +167,8 @@ fn destroy_runs_again_after_the_move() {
     let volume = volume(None);
     let record = bench.create(&volume);
     bench.destroy(2, &volume, Some(record));
-    // The batch went on: order 3 made the directory anew. Then the process died, and order 2
-    // runs again from the checkpoint before it.
+    // Order 3 of the same batch recreates the directory. The process then crashes, and order 2 is
+    // replayed.
     bench.volumes.create(Seq(3), std::slice::from_ref(&volume), Ordered).unwrap();
     fs::write(bench.directory().join("new"), "x").unwrap();
     bench.destroy(2, &volume, Some(record));
@@ -204,7 +204,7 @@ fn links_are_not_followed() {
     assert!(outside.path().join("precious").exists());
 }
 
-/// The root of a MOUNT disk is a plain directory here: mounting needs rights.
+/// A plain directory substitutes for the MOUNT disk, because mounting needs privileges.
 #[test]
 fn mount_is_emptied_in_place() {
     let mut bench = Bench::new();

@@ -1,5 +1,5 @@
-//! The trash at the root of a disk: how a directory gets there, durably, and how it is emptied.
-//! Next: `stamp.rs`.
+//! Moves the directories of destroyed volumes durably to the trash at their disk's root, and
+//! empties it.
 
 use std::ffi::{CString, OsStr};
 use std::io;
@@ -22,8 +22,7 @@ use crate::storage::checkpoint::free_space::is_short_of_space;
 use crate::storage::failpoint;
 
 impl Volumes {
-    /// Removes what orders up to `upto` moved to the trash. What cannot be removed is tried
-    /// again at the next occasion.
+    /// Deletes what orders up to `upto` moved to the trash. Failures are retried on the next call.
     pub(crate) fn empty_trash(&self, upto: Seq) {
         let roots = self.roots.iter().filter(|(_, kind)| **kind == Root::Directories);
         for (root, _) in roots {
@@ -39,7 +38,7 @@ impl Volumes {
             Err(Errno::NOENT) => return Ok(()),
             trash => trash?,
         };
-        // Earlier agents left it open.
+        // Older agents left it accessible to other users.
         close_to_others(&trash);
         let mut names = Vec::new();
         for entry in Dir::read_from(&trash)? {
@@ -60,8 +59,7 @@ impl Volumes {
         OsStr::new(self.owner.as_str())
     }
 
-    /// Moves a volume's directory to the trash and makes that durable. `is_it` tells whether a
-    /// directory is the volume's.
+    /// Durably moves a volume's directory to the trash, if `is_volume` confirms its identity.
     pub(super) fn discard(
         &self,
         (root, below): (&Path, &Path),
@@ -73,15 +71,16 @@ impl Volumes {
             let path = path.display().to_string();
             move |errno: Errno| VolumeFailure { path, act, source: errno.into() }
         };
-        let found = find(root, below).map_err(fail("look at the volume"))?;
+        let found = find(root, below).map_err(fail("inspect the volume"))?;
         if let Some(directory) = &found
-            && is_it(directory).map_err(fail("look at the volume"))?
+            && is_it(directory).map_err(fail("inspect the volume"))?
         {
-            // On a full disk the trash itself needs space, and so does whatever is ordered next.
+            // On a full disk, delete the data in place first: the trash and the next order both
+            // need space.
             if is_short_of_space(directory)
                 && let Err(error) = empty(directory)
             {
-                warn!(path = %path.display(), %error, "cannot empty the volume in its place");
+                warn!(path = %path.display(), %error, "cannot empty the volume in place");
             }
             let parent =
                 open_parent(root, below, Missing::Report).map_err(fail("open the parent"))?;
@@ -103,7 +102,7 @@ impl Volumes {
         }
         let trash = self.open_trash(root).ok();
         match trash.filter(|trash| exists(trash, OsStr::new(entry)) == Ok(true)) {
-            // An earlier attempt moved it; only its durability is unknown.
+            // An earlier attempt moved it but may not have synced.
             Some(trash) => {
                 rustix::fs::fsync(&trash).map_err(fail("sync the trash"))?;
                 if let Ok(parent) = open_parent(root, below, Missing::Report) {
@@ -114,13 +113,14 @@ impl Volumes {
                     stamp::forget(root, below);
                 }
             }
-            // The stamp file stays in both cases: if the data comes back, it is a leftover.
+            // Keep the stamp file in both cases, so that the data is recognised as a leftover if it
+            // returns.
             None if found.is_none() => {
                 warn!(path = %path.display(), "the directory of a destroyed volume is missing");
             }
             None => {
                 error!(
-                    path = %path.display(), "left alone: not the directory of the destroyed volume"
+                    path = %path.display(), "not removed: not the destroyed volume's directory"
                 );
             }
         }
@@ -141,7 +141,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// The agent's own part of the trash at this root.
+    /// Opens this agent's trash directory at this root.
     fn open_trash(&self, root: &Path) -> rustix::io::Result<OwnedFd> {
         open_below(&open_below(&open_root(root)?, OsStr::new(TRASH))?, self.own())
     }
@@ -151,7 +151,7 @@ fn trash_seq(name: &CString) -> Option<Seq> {
     name.to_str().ok()?.split_once('-')?.0.parse().ok().map(Seq)
 }
 
-/// The directory at this place, if one is there.
+/// Opens the directory at this path, if there is one.
 fn find(root: &Path, below: &Path) -> rustix::io::Result<Option<OwnedFd>> {
     match open_path(root, below) {
         Ok(directory) => Ok(Some(directory)),

@@ -1,5 +1,8 @@
-//! An agent whose shell runs in the test: every action is done on a real file system, and the
-//! process can be killed at any failpoint.
+//! A synchronous driver for tests. It executes the core's actions on a real file system and can be
+//! killed at any failpoint. Tasks are recorded but not run.
+//!
+//! - `orders.rs`: builds orders
+//! - `mounted.rs`: temporary file systems
 
 mod mounted;
 mod orders;
@@ -47,7 +50,7 @@ pub(crate) fn config(work_dir: &Path, more: &[&str]) -> Config {
     cli.flags.into_config().unwrap()
 }
 
-/// A supervisor out of this test's own program: see `tests/supervised.rs`.
+/// Returns the command that runs this test binary as a supervisor; see `tests/supervised.rs`.
 pub(crate) fn program() -> Program {
     let path = std::env::current_exe().unwrap();
     let arguments = ["tests::supervised::supervisor_process", "--exact", "--nocapture"];
@@ -55,7 +58,7 @@ pub(crate) fn program() -> Program {
     Program { path, arguments: arguments.collect() }
 }
 
-/// A folder in memory where there is one: the tests are about order, and not about the disk.
+/// Creates a temporary directory, in memory if possible: these tests check ordering, not the disk.
 pub(crate) fn folder() -> TempDir {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap()
@@ -78,7 +81,7 @@ pub(crate) struct Rig {
 }
 
 impl Rig {
-    /// An agent with 1,000 MB of this disk; a MOUNT has 64 MB.
+    /// Creates a fixture with 1,000 MB of this kind of disk, or 64 MB for a MOUNT disk.
     pub(crate) fn new(kind: Kind) -> Self {
         let disk = |mb: u32, source: String| {
             format!(
@@ -115,11 +118,11 @@ impl Rig {
     pub(crate) fn start(&self) -> Agent {
         Agent::try_start(&self.config(&[])).unwrap()
     }
-    /// The one line of a start that is refused.
+    /// Returns the one-line error of a start that must fail.
     pub(crate) fn refusal(&self, more: &[&str]) -> String {
         one_line(&Agent::try_start(&self.config(more)).expect_err("the start is refused"))
     }
-    /// Where a volume is.
+    /// Returns the directory of a volume.
     pub(crate) fn directory(&self, id: &str) -> PathBuf {
         match &self.kind {
             Kind::Root => self.work_dir().join("volumes/roles/ads").join(id),
@@ -137,7 +140,8 @@ impl Rig {
         entries(root.join(".trash")).map(|own| entries(own.path()).count()).sum()
     }
 
-    /// Runs one life of the agent, which may be killed at its step number `fuel`: then none.
+    /// Starts the agent and runs `body`. Returns `None` if it was killed at failpoint number
+    /// `fuel`.
     pub(crate) fn live<T>(
         &self,
         fuel: usize,
@@ -157,7 +161,8 @@ impl Rig {
         let end = failpoint::run(fuel, places, on_death, || {
             life(&mut Agent::try_start(&config).unwrap())
         });
-        // The store closed its file in order as it was dropped, which no killed process does.
+        // Dropping the database closed it cleanly. Restore the file as a killed process would leave
+        // it.
         if image.exists() {
             std::fs::rename(&image, &file).unwrap();
         }
@@ -165,21 +170,21 @@ impl Rig {
     }
 }
 
-/// A refusal is one line, and its cause is not hidden.
+/// Returns an error's text after asserting that it is one line.
 pub(crate) fn one_line(error: &RunError) -> String {
     let text = error.to_string();
     assert_eq!(text.lines().count(), 1, "{text}");
     text
 }
 
-/// A live agent.
+/// A recovered agent that the test steps directly.
 #[derive(Debug)]
 pub(crate) struct Agent {
     pub(crate) recovered: Recovered,
     pub(crate) sent: Vec<AgentMessage>,
-    /// Why it ended.
+    /// The exit reason, if it has exited.
     pub(crate) exit: Option<String>,
-    /// It dies before it would start anything.
+    /// Whether to skip launches, as if the agent crashed before them.
     starts_nothing: bool,
 }
 
@@ -235,7 +240,7 @@ impl Agent {
         }
     }
 
-    /// What a supervisor does before its task begins. The tasks themselves are names in a file.
+    /// Claims the run as a supervisor would, and appends the task ids to a file.
     fn pretend_to_start(&mut self, start: &Start) {
         if self.starts_nothing {
             return;
@@ -260,7 +265,7 @@ impl Agent {
         }
     }
 
-    /// A launch whose supervisor is never started.
+    /// Checkpoints a launch without starting its supervisor.
     pub(crate) fn launch_without_runner(&mut self, order: Order) {
         self.register();
         self.describe(std::slice::from_ref(&order));
@@ -293,7 +298,7 @@ impl Agent {
             pings_missed_max: 5,
         });
     }
-    /// Registers, and gets in batches every order that it does not have.
+    /// Registers and receives, batch by batch, all orders that are not applied yet.
     pub(crate) fn serve(&mut self, batches: &[Vec<Order>]) {
         self.register();
         for batch in batches {
@@ -307,7 +312,7 @@ impl Agent {
         assert_eq!(self.exit, None);
     }
 
-    /// Looks again whether the volumes are where they were made.
+    /// Runs a volume check.
     pub(crate) fn look_again(&mut self) {
         let volumes = self.recovered.volumes.clone();
         let made = self.recovered.core.made_volumes();
@@ -320,7 +325,7 @@ impl Agent {
     pub(crate) fn applied(&self) -> Seq {
         self.recovered.core.applied_seq()
     }
-    /// Reasons of volumes that cannot be used.
+    /// Returns the reasons of the unavailable volumes.
     pub(crate) fn unavailable(&self) -> Vec<String> {
         self.recovered.core.unavailable().map(|found| found.reason.clone()).collect()
     }
@@ -333,7 +338,7 @@ impl Agent {
         });
         failed.collect()
     }
-    /// What it said of itself at the last registration.
+    /// Returns the last registration.
     pub(crate) fn registration(&self) -> &Registration {
         let registrations = self.sent.iter().rev().filter_map(|message| match message {
             AgentMessage::Register(registration) => Some(registration),
@@ -343,7 +348,7 @@ impl Agent {
     }
 }
 
-/// Every file below a folder with its bytes, and every directory.
+/// Returns all directories and file contents below a directory.
 pub(crate) fn image(folder: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
     let mut image = Vec::new();
     let mut folders = vec![folder.to_owned()];

@@ -1,4 +1,4 @@
-//! File systems of their own for tests, where the process may mount. Next: `../crash.rs`.
+//! Mounts temporary file systems for tests, if the process is allowed to.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -8,11 +8,11 @@ use tempfile::TempDir;
 
 use super::folder;
 
-/// A file system of its own on a folder, for as long as the value lives.
+/// A temporary file system that is unmounted on drop.
 pub(crate) struct Mounted(pub(crate) TempDir);
 
 impl Mounted {
-    /// None where this process may not mount.
+    /// Mounts a tmpfs. Returns `None` if the process may not mount.
     pub(crate) fn try_new(options: &str) -> Option<Self> {
         let mounted = Self(folder());
         mounted.mount(options).then_some(mounted)
@@ -28,7 +28,7 @@ impl Mounted {
     }
 }
 
-/// False where this process may not mount.
+/// Mounts a tmpfs at `path`. Returns false if the process may not mount.
 pub(crate) fn mount_at(path: &Path, options: &str) -> bool {
     let mount = ["-t", "tmpfs", "-o", options, "none"].map(OsStr::new);
     let output = Command::new("mount").args(mount).arg(path).output();
@@ -46,7 +46,7 @@ pub(crate) fn unmount(path: &Path) {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        // Unmounted already, or never mounted: then the command fails, which is right.
+        // The command fails harmlessly if nothing is mounted.
         let _ended = Command::new("umount").arg(self.path()).output();
     }
 }

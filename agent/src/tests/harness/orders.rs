@@ -1,4 +1,4 @@
-//! Orders of a test, in their numbers, on the disk of its kind. Next: `mounted.rs`.
+//! Builds consecutively numbered orders for the fixture's disk.
 
 use resources::cluster::message::Order;
 use resources::operation::Operation;

@@ -1,12 +1,11 @@
-//! Runs the golden scripts of `agent/testscripts` against the core. A block is prose (`#`),
-//! commands, `---`, and the whole visible output. `HOLDFAST_RERECORD=1` writes the output anew.
+//! Runs the golden scripts in `agent/testscripts` against the core, with an in-memory model of the
+//! checkpoint. A block has comments (`#`), commands, `---`, and the expected output.
+//! `HOLDFAST_RERECORD=1` rewrites the output.
 //!
-//! Commands: `start RESOURCES`, `restart`, `open`, `close`, `leave`, `disk full|free`,
-//! `volumes made|failed|removed …`, `total`, and `CLUSTER/INCARNATION/TERM MESSAGE` for what a
-//! master says. Orders are `SEQ[=ID] reserve|unreserve ROLE RESOURCES`, `SEQ[=ID] create|destroy
-//! ROLE ID MB` and `SEQ[=ID] launch …`, with `|` between them; the words about tasks are in
-//! `tests/task_words.rs`. The disk is a model here: what the checkpoint does with a row is tested
-//! beside it.
+//! The commands are `start RESOURCES`, `restart`, `open`, `close`, `leave`, `disk full|free`,
+//! `volumes made|failed|removed …`, `total`, and `CLUSTER/INCARNATION/TERM MESSAGE` for a message
+//! from a master. Orders are `SEQ[=ID] reserve|unreserve ROLE RESOURCES`, `SEQ[=ID] create|destroy
+//! ROLE ID MB` and `SEQ[=ID] launch …`, separated by `|`. The commands for tasks are in `tasks.rs`.
 
 mod tasks;
 
@@ -34,7 +33,7 @@ use crate::core::event::{Action, Event, Identity, Marker, Memory, VolumeStep, Wr
 use crate::core::tasks::event::{Clock, Facts, Settings, TaskEvent};
 use crate::core::tasks::row::TaskName;
 
-/// What survives a restart.
+/// The model of the checkpoint.
 #[derive(Default)]
 struct Model {
     memory: Memory,
@@ -105,7 +104,7 @@ struct Player {
     boots: u64,
     waiting: Seq,
     clock: Clock,
-    /// Name of the last status that was sent of each task.
+    /// The UUID of the last status sent for each task.
     sent: BTreeMap<TaskName, UpdateId>,
 }
 

@@ -1,5 +1,4 @@
-//! The words of golden scripts that are about tasks, and the model of their rows. See
-//! `script.rs`.
+//! Parses the golden script commands for tasks, and models their checkpoint rows.
 
 use std::time::Duration;
 
@@ -69,8 +68,8 @@ fn list(text: &str) -> Vec<TaskId> {
     ids.map(|id| TaskId::parse(id).unwrap()).collect()
 }
 
-/// `FRAMEWORK TASK[,TASK] RESOURCES [custom|default=EXECUTOR] [new] [together] [aware] [kept]
-/// [volume=ID]`: a launch, with what the shell reads in it.
+/// Parses a launch and its facts: `FRAMEWORK TASK[,TASK] RESOURCES [custom|default=EXECUTOR] [new]
+/// [together] [aware] [kept] [volume=ID]`.
 pub(crate) fn launch(words: &[&str]) -> (Operation, Facts) {
     let has = |word: &str| words.contains(&word);
     let named =
@@ -130,7 +129,7 @@ pub(crate) fn seconds(text: &str) -> Duration {
     Duration::from_secs(text.strip_suffix('s').unwrap().parse().unwrap())
 }
 
-/// What happens to executors: `heard NAME N WORD | N WORD …`, `found`, `failed`, `vanished`,
+/// Parses an executor event: `heard NAME N EVENT | N EVENT …`, `found`, `failed`, `vanished`,
 /// `subscribed NAME [TASKS]`, `updated NAME TASK STATE N`, `spoke NAME TEXT`, `retire`.
 pub(crate) fn event(word: &str, rest: &str) -> Option<TaskEvent> {
     let (name, rest) = rest.split_once(' ').unwrap_or((rest, ""));
@@ -173,8 +172,8 @@ fn said(text: &str) -> Word {
     Word { number: words[0].parse().unwrap(), said }
 }
 
-/// What a leader asks: `kill TASK [TIME]`, `acked TASK` (the status that was sent last),
-/// `shut-down EXECUTOR`, `gone FRAMEWORK`, `message EXECUTOR TEXT`.
+/// Parses an instruction: `kill TASK [TIME]`, `acked TASK` (for the last status sent), `shut-down
+/// EXECUTOR`, `gone FRAMEWORK`, `message EXECUTOR TEXT`.
 pub(crate) fn instruction(
     word: &str,
     rest: &str,
@@ -189,7 +188,7 @@ pub(crate) fn instruction(
         }
         "acked" => {
             let name = task(name);
-            let uuid = sent(&name).expect("nothing was said of it");
+            let uuid = sent(&name).expect("a status was sent for the task");
             let TaskName { framework_id, task_id } = name;
             Instruction::AcknowledgeStatus { framework_id, task_id, uuid }
         }
