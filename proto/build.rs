@@ -1,6 +1,5 @@
-//! Compiles every `.proto` below `proto/` without a protoc binary, and writes tables of their
-//! fields beside the generated code: the JSON codec, the request limits and the checks of
-//! `required` run on them.
+//! Compiles every `.proto` under `proto/` without a protoc binary. Also generates the field tables
+//! that drive the JSON codec, the request limits and the check of required fields.
 
 #[path = "build/tables.rs"]
 mod tables;
@@ -13,7 +12,7 @@ use protox::prost_reflect::DescriptorPool;
 use tonic_prost_build::FileDescriptorSet;
 
 const PROTO_DIR: &str = "proto";
-/// Fields that stand in a box.
+/// Rarely used, large fields that are boxed.
 const RARE: [&str; 9] = [
     ".mesos.v1.Resource.disk",
     ".mesos.v1.Offer.Operation.grow_volume",
@@ -38,7 +37,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out_dir.join("tables.rs"), tables::print(&pool, &RARE))?;
 
     let mut config = prost_build::Config::new();
-    // Rare and large: in line they would make every call and every resource as large.
+    // Inline, these would enlarge every call and every resource.
     for field in RARE {
         config.boxed(field);
     }
@@ -62,8 +61,8 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     Ok(())
 }
 
-/// The marks decide which defaults the tables print.
-/// In Rust they would only warn in code that has to serve old clients.
+/// Removes the deprecation marks after the tables have used them. In Rust they would only cause
+/// warnings in code that must serve old clients.
 fn without_deprecations(mut descriptors: FileDescriptorSet) -> FileDescriptorSet {
     for file in &mut descriptors.file {
         let mut messages: Vec<_> = file.message_type.iter_mut().collect();

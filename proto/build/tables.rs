@@ -1,5 +1,5 @@
-//! Prints what the JSON codec and the request limits must know of each message as Rust. At run time
-//! the descriptors would take megabytes of every process, and milliseconds of its first call.
+//! Generates static tables of all messages for the JSON codec and the request limits. Loading
+//! descriptors at runtime would cost each process megabytes, and its first call milliseconds.
 
 use heck::{ToSnakeCase as _, ToUpperCamelCase as _};
 use protox::prost_reflect::prost_types::{FieldDescriptorProto, FieldOptions};
@@ -29,7 +29,7 @@ const LIMITS: &[(&str, &str)] = &[
 /// Estimated memory of a map entry, with its share of a B-tree node.
 const MAP_ENTRY_BYTES: usize = 128;
 
-/// Arrays that answers print although empty, as Mesos' own writers do (spec §1.10).
+/// Arrays that responses include even when empty, as in Mesos.
 const PRINTED_EMPTY: &[(&str, &[&str])] = &[
     ("mesos.v1.master.Response.GetAgents", &["agents", "recovered_agents"]),
     ("mesos.v1.master.Response.GetFrameworks", &["frameworks", "completed_frameworks"]),
@@ -43,7 +43,7 @@ const PRINTED_EMPTY: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// All messages and enums, each in its place.
+/// All messages and enums, in table order.
 struct Scope<'a> {
     /// Fields that the generated code keeps in a box.
     boxed: &'a [&'a str],
@@ -51,7 +51,7 @@ struct Scope<'a> {
     enums: Vec<EnumDescriptor>,
 }
 
-/// An expression of the type `Tables`.
+/// Returns a Rust expression of type `Tables`.
 pub(crate) fn print(pool: &DescriptorPool, boxed: &[&str]) -> String {
     let mut scope =
         Scope { boxed, messages: pool.all_messages().collect(), enums: pool.all_enums().collect() };

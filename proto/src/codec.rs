@@ -1,6 +1,6 @@
-//! The codec of every gRPC stream. It checks the memory that a message would take before decoding
-//! it. Buffers begin small and grow as needed, because most streams carry little, stay open for
-//! long, and an emulator holds tens of thousands.
+//! The codec of all gRPC streams. It checks a message's memory use before decoding it. Buffers
+//! start small, because most streams are long-lived and nearly idle, and an emulator holds tens of
+//! thousands.
 
 use std::marker::PhantomData;
 
@@ -13,9 +13,9 @@ use tonic_prost::ProstEncoder;
 use crate::json::BinaryError;
 use crate::limits;
 
-/// Bytes that a stream has ready, each way; the library's own default is 8 KiB.
+/// Initial buffer size per direction. tonic's default is 8 KiB.
 const BUFFER_BYTES: usize = 256;
-/// Bytes of waiting messages that are sent as one.
+/// Maximum size of pending messages that are batched into one write.
 const JOINED_BYTES: usize = 32 << 10;
 
 /// Protobuf, with small buffers.

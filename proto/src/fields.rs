@@ -1,5 +1,4 @@
-//! Reads and writes the fields of one message in wire form. Must not know what they mean.
-//! Next: `json/encode.rs`.
+//! Reads and writes raw protobuf fields, without a schema.
 
 use std::iter;
 use std::ops::Range;
@@ -17,13 +16,13 @@ pub(crate) enum Raw<'a> {
     Varint(u64),
     /// Doubles.
     Fixed64(u64),
-    /// Texts, bytes, messages, packed lists.
+    /// Strings, bytes, messages and packed lists.
     Delimited(&'a [u8]),
-    /// Wire types that no field in scope has; their content was skipped.
+    /// Wire types that no supported field uses. The payload is skipped.
     Skipped,
 }
 
-/// The fields of a message, in the order of its bytes.
+/// Iterates over the fields of an encoded message.
 pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -61,7 +60,7 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// The texts and messages in a message with their numbers, as far as it can be read.
+/// Iterates over the length-delimited fields of a message, stopping at malformed data.
 pub(crate) struct Contents<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Iterator for Contents<'a> {
@@ -69,7 +68,7 @@ impl<'a> Iterator for Contents<'a> {
 
     #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
-        // Most are short.
+        // Fast path for a one-byte key and a one-byte length.
         if let [key @ 8..0x80, length @ ..0x80, ref rest @ ..] = *self.0
             && key & 7 == WireType::LengthDelimited as u8
         {
@@ -82,7 +81,7 @@ impl<'a> Iterator for Contents<'a> {
 }
 
 impl<'a> Contents<'a> {
-    /// The first one under this number.
+    /// Returns the first field with this number.
     #[inline(always)]
     pub(crate) fn at(mut self, number: u32) -> Option<&'a [u8]> {
         self.find(|(found, _)| *found == number).map(|(_, content)| content)
@@ -99,9 +98,9 @@ impl<'a> Contents<'a> {
     }
 }
 
-/// prost keeps the constructor of its error to itself; its own reader makes the right one.
+/// Provokes prost's error for truncated input, since its constructor is private.
 fn truncated() -> DecodeError {
-    decode_varint(&mut [].as_slice()).expect_err("no bytes are no number")
+    decode_varint(&mut [].as_slice()).expect_err("empty input is not a valid varint")
 }
 
 #[inline(always)]
@@ -121,7 +120,7 @@ pub(crate) fn put_delimited(number: u32, payload: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(payload);
 }
 
-/// The same as the first field of a message that has nothing else.
+/// Writes a nested message whose only field is `payload`, with number 1.
 #[inline(always)]
 pub(crate) fn put_wrapped(number: u32, payload: &[u8], out: &mut Vec<u8>) {
     let length = payload.len();
@@ -131,7 +130,7 @@ pub(crate) fn put_wrapped(number: u32, payload: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(payload);
 }
 
-/// A message whose content `write` puts behind its length. Most are short.
+/// Writes a nested message that is expected to be shorter than 128 bytes.
 #[inline(always)]
 pub(crate) fn put_nested<O: AsMut<Vec<u8>>, T>(
     number: u32,
@@ -141,8 +140,8 @@ pub(crate) fn put_nested<O: AsMut<Vec<u8>>, T>(
     put_sized(number, 0, out, write)
 }
 
-/// The same for one of about so many bytes. Where that is far off, its length takes other room
-/// than was left for it, and the content is moved.
+/// Writes a nested message of about `bytes` bytes. If its length prefix needs a different size than
+/// was reserved, the content is moved.
 #[inline(always)]
 pub(crate) fn put_sized<O: AsMut<Vec<u8>>, T>(
     number: u32,
@@ -166,7 +165,7 @@ pub(crate) fn put_sized<O: AsMut<Vec<u8>>, T>(
     written
 }
 
-/// Puts the length of what is behind `room` in its place.
+/// Fills in the reserved length prefix, moving the content if the prefix has a different size.
 fn put_length(room: Range<usize>, out: &mut Vec<u8>) {
     let length = out.len() - room.end;
     let begin = room.start + prost::length_delimiter_len(length);
@@ -182,7 +181,7 @@ const fn key(number: u32, wire_type: WireType) -> u64 {
     (number as u64) << 3 | wire_type as u64
 }
 
-/// Most take one byte each, and go in one step.
+/// Writes varints, with a fast path if each fits into one byte.
 #[inline(always)]
 fn put_numbers<const N: usize>(numbers: [u64; N], out: &mut Vec<u8>) {
     match numbers.iter().all(|number| *number < 0x80) {

@@ -1,9 +1,13 @@
-//! Wire formats of Holdfast and of the Mesos v1 API. Must not know what a message leads to.
+//! The wire formats of Holdfast and of the Mesos v1 API.
 //!
-//! Reading order: [`mesos`] and [`holdfast`] (generated from `proto/`), [`json`] (JSON ⇄ protobuf
-//! by descriptor, and the check of `required`), [`limits`] (what one request may contain),
-//! [`recordio`] (framing of streams), [`zk`] (ZooKeeper's client protocol), [`codec`] (gRPC
-//! streams), [`convert`] (the only code that turns wire messages into domain values).
+//! - `mesos`, `holdfast`: types generated from `proto/`
+//! - `json`: Mesos' JSON mapping, and the check of required fields
+//! - `limits`: size limits of a request
+//! - `convert`: conversion between wire messages and domain types
+//! - `recordio`: the framing of streamed responses
+//! - `codec`: the gRPC codec
+//! - `zk`: ZooKeeper's client protocol
+//! - `fields`, `writer`: low-level protobuf access and a streaming serializer
 
 pub mod codec;
 pub mod convert;

@@ -1,9 +1,9 @@
-//! Limits on one request, checked on its wire form before the message is built.
+//! Limits on one request, checked on its encoded form before the message is built.
 //!
-//! Two bytes on the wire can stand for a struct of hundreds, so the size of a body does not bound
-//! the memory it takes. The check walks the bytes with the descriptor tables, without allocating,
-//! and adds up the size of the decoded message and the lengths of its lists. `build/tables.rs`
-//! assigns each field to its limit; `docs/calls.md` lists the limits for users.
+//! Two bytes on the wire can decode to a struct of hundreds, so the size of a body does not bound
+//! its memory use. The check walks the bytes with the descriptor tables, without allocating, and
+//! adds up the decoded size and the list lengths. `build/tables.rs` assigns each field to its
+//! limit.
 
 use prost::{DecodeError, Name};
 use thiserror::Error;
@@ -62,7 +62,7 @@ impl Limit {
         Self::JsonValues,
     ];
 
-    /// The most that one request may have.
+    /// Returns the maximum per request.
     #[must_use]
     pub const fn max(self) -> usize {
         self.definition().0
@@ -94,7 +94,7 @@ impl Limit {
 /// A request is over a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum LimitExceeded {
-    /// It has too many of something.
+    /// A count exceeds its limit.
     #[error(
         "Found {found} {} in the request; the limit is {}. Send fewer in one request",
         limit.definition().1,
@@ -127,11 +127,11 @@ fn decoded_bytes_max(encoded: usize) -> usize {
     HEAD_BYTES + 48 * encoded.min(HEAD_BYTES) + 16 * encoded
 }
 
-/// Checks only the memory that a message would take. This is the check for gRPC, where an agent
-/// reports all its reservations and tasks in one message, however many they are.
+/// Checks only the memory that a message would take. gRPC uses this, because an agent reports all
+/// its reservations and tasks in one message.
 ///
 /// # Errors
-/// When it would take too much, or the bytes are not a message.
+/// Fails if the message would take too much memory or is malformed.
 pub fn check_memory<M: Name>(wire: &[u8]) -> Result<(), BinaryError> {
     if wire.len() <= UNCHECKED_BYTES_MAX {
         return Ok(());

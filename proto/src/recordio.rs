@@ -1,15 +1,13 @@
-//! RecordIO, the framing of all streams of the Mesos API (spec §1.10): `<length in decimal
-//! ASCII>\n`, then exactly that many bytes, no separator behind them. Must not know what a
-//! record holds. Next: `zk.rs`.
+//! RecordIO, the framing of Mesos' streams: each record is its length in decimal ASCII, a line
+//! feed, and then that many bytes.
 
 use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
-/// Digits of the longest length that is read at all.
+/// Maximum number of digits in a length.
 const DIGITS_MAX: usize = 20;
 
-/// The record in its frame. Clients exist that want each record in an HTTP chunk of its own, so
-/// this is what goes into one write.
+/// Frames a record. Write the result in one piece: some clients expect one record per HTTP chunk.
 #[must_use]
 pub fn frame(record: &[u8]) -> Bytes {
     let mut framed = Vec::with_capacity(record.len() + DIGITS_MAX + 1);
@@ -19,11 +17,11 @@ pub fn frame(record: &[u8]) -> Bytes {
     framed.into()
 }
 
-/// Why a stream is no RecordIO. The stream is of no use afterwards.
+/// A framing error. The stream cannot be used afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RecordError {
-    /// Something else than digits before the line feed.
-    #[error("length of a record is no decimal number")]
+    /// The length is not a decimal number.
+    #[error("record length is not a decimal number")]
     Length,
     /// A record above the limit.
     #[error("record of {length} bytes is longer than {bytes_max}")]
@@ -35,11 +33,11 @@ pub enum RecordError {
     },
 }
 
-/// Takes a stream apart, however its bytes arrive.
+/// An incremental decoder that accepts input split at any point.
 #[derive(Debug)]
 pub struct Decoder {
     unread: BytesMut,
-    /// Length of the record whose frame has been read.
+    /// The length of the current record, once its header has been read.
     record_bytes: Option<usize>,
     record_bytes_max: usize,
 }
@@ -51,10 +49,11 @@ impl Decoder {
         Self { unread: BytesMut::new(), record_bytes: None, record_bytes_max }
     }
 
-    /// Takes the next bytes of the stream and returns the records that they complete.
+    /// Appends input and returns the records that it completes.
     ///
     /// # Errors
-    /// When they are no RecordIO, or a record is too long. Records before the fault are lost.
+    /// Fails on malformed framing or an oversized record. Records completed earlier in this call
+    /// are lost.
     pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<Bytes>, RecordError> {
         self.unread.extend_from_slice(bytes);
         let mut records = Vec::new();
@@ -64,7 +63,7 @@ impl Decoder {
         Ok(records)
     }
 
-    /// Whether the stream may end here: no record is half read.
+    /// Returns whether no partial record is buffered.
     #[must_use]
     pub fn is_between_records(&self) -> bool {
         self.unread.is_empty() && self.record_bytes.is_none()
@@ -113,7 +112,7 @@ mod tests {
     use super::*;
 
     fn check(stream: &[u8], expected: Result<&[&[u8]], RecordError>) {
-        // However the stream is cut in two, the result is the same.
+        // Every split of the stream must give the same result.
         for cut in 0..=stream.len() {
             let mut decoder = Decoder::new(64);
             let result = decoder.push(&stream[..cut]).and_then(|mut records| {

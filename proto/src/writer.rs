@@ -1,6 +1,6 @@
-//! Writes a message field by field, as protobuf or as JSON, without building it first. Who holds a
-//! pen names the fields in the order of their numbers; then the bytes are those of prost and of
-//! `json.rs`. Must not know any message. Next: `convert/shown.rs`.
+//! A streaming serializer that writes a message field by field, as protobuf or JSON, without
+//! building it first. If the caller writes fields in number order, the output equals that of prost
+//! and of the `json` module. `convert::render` uses it.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use crate::json::{self, scalar};
 /// The number of a field and its name.
 pub(crate) type Field = (u32, &'static str);
 
-/// Room for the longest name with what stands around it in JSON.
+/// Maximum length of a field name with its JSON punctuation.
 const KEY_BYTES_MAX: usize = 48;
 
-/// What writes the fields of one message. Its methods are inlined, so that names are constants.
+/// Writes the fields of one message. The methods are inlined, so that field names become constants.
 pub(crate) trait Pen: AsMut<Vec<u8>> + Sized {
     fn text(&mut self, field: Field, text: &str);
     fn bytes(&mut self, field: Field, bytes: &[u8]);
@@ -25,20 +25,20 @@ pub(crate) trait Pen: AsMut<Vec<u8>> + Sized {
     fn flag(&mut self, field: Field, flag: bool);
     fn enumerator(&mut self, field: Field, value: (i32, &'static str));
     fn message(&mut self, field: Field, write: impl FnOnce(&mut Self));
-    /// A message whose only field is a text.
+    /// Writes a message whose only field is the string `value`.
     fn id(&mut self, field: Field, id: Option<&str>);
-    /// A list of messages.
+    /// Writes a list of messages.
     fn list<T>(
         &mut self,
         field: Field,
         elements: impl IntoIterator<Item = T>,
         write: impl Fn(T, &mut Self),
     );
-    /// A list of messages that are there already.
+    /// Writes a list of prebuilt messages.
     fn built_list(&mut self, field: Field, messages: &[impl Name]);
-    /// The same by name.
+    /// Writes a map of prebuilt messages.
     fn built_map<M: Name + Default + PartialEq>(&mut self, field: Field, map: &BTreeMap<String, M>);
-    /// A message that is there already.
+    /// Writes a prebuilt message.
     fn built(&mut self, field: Field, message: Option<&impl Name>);
 
     #[inline(always)]
@@ -66,8 +66,8 @@ impl Wire {
         *out = pen.0;
     }
 
-    /// Fields of about so many bytes, in messages that have nothing else: `path` has their
-    /// numbers, the outermost first.
+    /// Writes about `bytes` bytes of fields, nested in the message fields of `path`, outermost
+    /// first.
     pub(crate) fn within(&mut self, path: &[u32], bytes: usize, write: impl FnOnce(&mut Self)) {
         match path.split_first() {
             Some((outer, rest)) => {
@@ -164,12 +164,12 @@ impl Json {
         }
     }
 
-    /// A member that is no message.
+    /// Writes a member with serde.
     pub(crate) fn value(&mut self, field: Field, value: &impl serde::Serialize) {
         self.member(field, |out| scalar::plain(value, out));
     }
 
-    /// A list of objects that stands there also when it is empty.
+    /// Writes an array of objects, even if it is empty.
     #[inline(always)]
     pub(crate) fn array<T>(
         &mut self,
@@ -192,8 +192,8 @@ impl Json {
         self.close(b'}');
     }
 
-    /// A key and how its value begins. They are put together where they will stand: a processor
-    /// stalls when it reads as a whole what it has just written in parts.
+    /// Writes a key and the start of its value directly into the output. Assembling them in a
+    /// temporary would cause a store-forwarding stall.
     #[inline(always)]
     fn key(&mut self, (_, name): Field, opening: &[u8]) {
         let (begin, colon) = (self.0.len(), name.len() + 2);

@@ -1,4 +1,4 @@
-//! Every decoder refuses an oversized request by name and in memory proportional to its size, and
+//! Every decoder rejects an oversized request by name and in memory proportional to its size, and
 //! accepts large legitimate ones. This is a binary of its own because it measures the allocator.
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 

@@ -1,13 +1,12 @@
-//! What a flag names: a file, or the JSON itself in its place, as Mesos' flags have it. Must not
-//! know what it says. Next: `form.rs`.
+//! Reads flags that hold either inline JSON or the path of a JSON file, as in Mesos.
 
 use std::fs;
 use std::io;
 
-/// The JSON that a flag holds, or that of the file which it names.
+/// Returns the value itself if it is inline JSON, or else the contents of the file it names.
 ///
 /// # Errors
-/// When that file cannot be read.
+/// Fails if the file cannot be read.
 pub fn content(value: &str) -> io::Result<String> {
     match value.trim_start().starts_with(['{', '[']) {
         true => Ok(value.to_owned()),
@@ -15,7 +14,7 @@ pub fn content(value: &str) -> io::Result<String> {
     }
 }
 
-/// Takes off the `file://` that Mesos allows before a path.
+/// Strips the optional `file://` prefix that Mesos allows on paths.
 #[must_use]
 pub fn path(value: &str) -> &str {
     value.strip_prefix("file://").unwrap_or(value)

@@ -1,30 +1,30 @@
-//! Percent-decoding: paths, query strings, and the form bodies of the unversioned endpoints,
-//! whose content type nobody checks (spec §6.1). Pure. Next: `files.rs`.
+//! Percent-decodes paths, query strings and the form bodies of the unversioned endpoints. As in
+//! Mesos, the content type of a form body is not checked.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Parameters of one query string or form body.
+/// Maximum number of parameters in a query string or form body.
 const PAIRS_MAX: usize = 1_024;
 
-/// Why a query string or form body cannot be read.
+/// A malformed query string or form body.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidForm {
-    /// A percent sign without two hex digits behind it.
+    /// A percent sign is not followed by two hex digits.
     #[error("malformed % escape in '{0}'")]
     Escape(String),
-    /// The decoded bytes are no text.
+    /// The decoded bytes are not UTF-8.
     #[error("'{0}' is not UTF-8 after decoding")]
     Utf8(String),
-    /// More parameters than any endpoint takes.
+    /// The number of parameters exceeds the limit.
     #[error("found {0} parameters; the limit is {PAIRS_MAX}. Send only those the endpoint takes")]
     TooMany(usize),
 }
 
-/// Keys and values of a query string. Of two values for a key the later one holds, as in Mesos.
+/// Parses a query string into a map. The last value of a repeated key wins, as in Mesos.
 ///
 /// # Errors
-/// When an escape is none, or what it means is no text, or there are too many parameters.
+/// Fails on a malformed escape, invalid UTF-8 or too many parameters.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>, InvalidForm> {
     match split(text).count() {
         0..=PAIRS_MAX => pairs(text).collect(),
@@ -36,11 +36,11 @@ fn split(text: &str) -> impl Iterator<Item = &str> {
     text.split(['&', ';']).filter(|pair| !pair.is_empty())
 }
 
-/// Whether a query asks only for what would come of a call.
+/// Returns whether the query requests a dry run.
 ///
 /// # Errors
-/// Says what is misspelt. Other parameters are passed over, as in Mesos; this one would be a deed
-/// for a trial.
+/// Fails on a misspelt name or value. Other unknown parameters are ignored, as in Mesos, but
+/// ignoring a misspelt `dry_run` would execute the call.
 pub fn is_dry_run(query: &BTreeMap<String, String>) -> Result<bool, String> {
     let is_misspelt = |name: &&String| *name != "dry_run" && name.to_lowercase().starts_with("dry");
     if let Some(name) = query.keys().find(is_misspelt) {
@@ -53,7 +53,7 @@ pub fn is_dry_run(query: &BTreeMap<String, String>) -> Result<bool, String> {
     }
 }
 
-/// Keys and values in their order, each as often as it comes.
+/// Returns the decoded key-value pairs in order, including repeated keys.
 pub fn pairs(text: &str) -> impl Iterator<Item = Result<(String, String), InvalidForm>> {
     split(text).map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -61,7 +61,7 @@ pub fn pairs(text: &str) -> impl Iterator<Item = Result<(String, String), Invali
     })
 }
 
-/// A path segment without its escapes; none when it is no text.
+/// Decodes a path segment. Returns `None` for a malformed escape or invalid UTF-8.
 #[must_use]
 pub fn decode_path(segment: &str) -> Option<Cow<'_, str>> {
     match segment.contains('%') {
@@ -70,7 +70,7 @@ pub fn decode_path(segment: &str) -> Option<Cow<'_, str>> {
     }
 }
 
-/// What `+` means.
+/// Decoding of `+`: a space in forms, a literal plus in paths.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plus {
     Blank,
@@ -102,7 +102,7 @@ fn hex(digit: Option<u8>) -> Option<u8> {
     }
 }
 
-/// Enough of a text to find it again, for a message.
+/// Truncates the input for an error message.
 fn shorten(text: &str) -> String {
     const CHARACTERS_MAX: usize = 60;
     if text.chars().count() <= CHARACTERS_MAX {

@@ -1,7 +1,6 @@
-//! Connections whose other end is gone without a word: a machine without power, a line that drops
-//! everything. HTTP/1.1 has no pings of its own, so the kernel asks, and gives up what it cannot
-//! deliver: without that a scheduler that is gone would keep its offers for a quarter of an hour.
-//! Must not know what travels. Next: `given.rs`.
+//! TCP keepalive, to detect peers that vanish without closing the connection (power loss, network
+//! partition). HTTP/1.1 has no pings, so without it a dead scheduler would hold its offers for
+//! about 15 minutes.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -9,15 +8,16 @@ use std::time::Duration;
 
 use rustix::net::sockopt;
 
-/// Silence after which the kernel asks, and how often from then on.
+/// Idle time before the first keepalive probe, and the interval between probes.
 const ASK_AFTER: Duration = Duration::from_secs(5);
-/// How long bytes may stay undelivered, questions too. Also ends clients that do not read.
+/// Maximum time that data or probes may stay unacknowledged (`TCP_USER_TIMEOUT`). Also disconnects
+/// clients that stop reading.
 const UNDELIVERED_MAX: Duration = Duration::from_secs(20);
 
-/// Lets the kernel watch a connection.
+/// Enables keepalive and the user timeout on a socket.
 ///
 /// # Errors
-/// When the kernel does not take the options.
+/// Fails if the kernel rejects a socket option.
 pub fn watch(connection: &impl AsFd) -> io::Result<()> {
     sockopt::set_socket_keepalive(connection, true)?;
     sockopt::set_tcp_keepidle(connection, ASK_AFTER)?;
@@ -33,7 +33,7 @@ mod tests {
 
     use super::*;
 
-    /// L25: what the kernel was told is what it does.
+    /// L25: the socket options are in effect on an accepted connection.
     #[test]
     fn l25_the_kernel_watches_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,9 +1,12 @@
-//! What the HTTP sides of masters and agents have in common: who asks and what they may do, how
-//! long they may take, what a URL and the content types of a request say, files that are shown, and
-//! how much is logged (spec §5.2, §6, §9). Must not know what either of them is.
+//! HTTP building blocks shared by the master and the agent. This crate depends on neither.
 //!
-//! Reading order: [`auth`], [`patience`], [`line`](mod@line), [`given`], [`form`], [`media`],
-//! [`files`], [`system`], [`verbosity`].
+//! - `auth`: authentication and ACL-based authorization
+//! - `timeouts`, `keepalive`: limits on slow clients and dead connections
+//! - `form`, `media`: query strings, form bodies and content negotiation
+//! - `files`: the `/files/*` endpoints
+//! - `system`: host metrics
+//! - `verbosity`: temporary changes of the log level
+//! - `flag_value`: flags that take either inline JSON or a file path
 
 pub mod auth;
 pub mod files;

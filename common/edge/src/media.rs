@@ -1,20 +1,20 @@
-//! Content types of the v1 APIs: which one a body has, which one the answer gets. Exact as in
-//! Mesos: parameters such as `; charset` make another type. Pure. Must not know any call.
+//! Content negotiation for the v1 APIs. As in Mesos, `Content-Type` must match exactly: a parameter
+//! such as `; charset` makes it unsupported.
 
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue};
 
-/// A representation of calls, responses and events.
+/// The encoding of calls, responses and events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Media {
-    /// With the names of its fields.
+    /// `application/json`.
     Json,
-    /// By their numbers.
+    /// `application/x-protobuf`.
     Protobuf,
 }
 
 impl Media {
-    /// Its name, exactly as clients compare it.
+    /// Returns the media type, spelled exactly as clients compare it.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -23,26 +23,26 @@ impl Media {
         }
     }
 
-    /// The `Content-Type` of an answer.
+    /// Returns the `Content-Type` value for a response.
     #[must_use]
     pub const fn header(self) -> HeaderValue {
         HeaderValue::from_static(self.name())
     }
 }
 
-/// Why nobody can tell what a body is.
+/// An unusable `Content-Type` on a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Untyped {
-    /// The request does not say.
+    /// The header is missing.
     Missing,
-    /// It is something else.
+    /// The type is neither JSON nor protobuf.
     Unsupported,
 }
 
-/// The type of a request body.
+/// Returns the media type of a request body.
 ///
 /// # Errors
-/// When it is missing, or another one.
+/// Fails if `Content-Type` is missing or unsupported.
 pub fn of_request(headers: &HeaderMap) -> Result<Media, Untyped> {
     match headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes) {
         None => Err(Untyped::Missing),
@@ -52,8 +52,8 @@ pub fn of_request(headers: &HeaderMap) -> Result<Media, Untyped> {
     }
 }
 
-/// The type of the answer: JSON where both are welcome, and without an `Accept`; none where
-/// neither is. The header may stand there several times.
+/// Chooses the response type from all `Accept` headers. Prefers JSON, also if there is no header.
+/// Returns `None` if neither type is acceptable.
 #[must_use]
 pub fn of_response(headers: &HeaderMap) -> Option<Media> {
     let ranges: Vec<(String, bool)> = headers
@@ -69,7 +69,7 @@ pub fn of_response(headers: &HeaderMap) -> Option<Media> {
     [Media::Json, Media::Protobuf].into_iter().find(|media| is_welcome(&ranges, media.name()))
 }
 
-/// A media range and whether its quality is above zero.
+/// Parses a media range into its name and whether its quality is above zero.
 fn range(text: &str) -> Option<(String, bool)> {
     let mut parts = text.split(';').map(str::trim);
     let name = parts.next().filter(|name| !name.is_empty())?.to_ascii_lowercase();
@@ -78,7 +78,7 @@ fn range(text: &str) -> Option<(String, bool)> {
     Some((name, !is_refused))
 }
 
-/// The most specific range that matches decides.
+/// Returns whether `name` is acceptable. The most specific matching range decides.
 fn is_welcome(ranges: &[(String, bool)], name: &str) -> bool {
     [name, "application/*", "*/*"]
         .into_iter()

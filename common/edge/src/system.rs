@@ -1,9 +1,8 @@
-//! The machine, as `/metrics/snapshot` of masters and agents shows it (spec §11). Next:
-//! `verbosity.rs`.
+//! The `system/*` gauges in `/metrics/snapshot` of masters and agents.
 
 use std::fs;
 
-/// What the kernel says of the machine; nothing where it says nothing.
+/// Returns the CPU, load and memory gauges. Omits any that cannot be read.
 #[must_use]
 pub fn gauges() -> Vec<(&'static str, f64)> {
     let mut gauges = Vec::new();
@@ -29,7 +28,7 @@ pub fn gauges() -> Vec<(&'static str, f64)> {
     gauges
 }
 
-/// The number behind a key of `/proc/meminfo`.
+/// Returns the value of a key in `/proc/meminfo`, in KiB.
 #[must_use]
 pub fn kibibytes(text: &str, key: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(key))?;

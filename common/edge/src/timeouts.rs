@@ -1,5 +1,5 @@
-//! How long a client may take. Each connection costs a file, and a process without files can
-//! neither answer nor write. Must not know what is asked. Next: `line.rs`.
+//! Timeouts for slow clients. Every connection holds a file descriptor, and a process that runs out
+//! of them can neither accept requests nor write to disk.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -15,26 +15,26 @@ use hyper_util::server::conn::auto;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long a client may take to send its first byte, and then the head of a request. Also ends
-/// HTTP/1.1 connections that idle between requests.
+/// Timeout for the first byte, and then for the request headers. Also closes HTTP/1.1 connections
+/// that are idle between requests.
 pub const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
-/// How long a client may take to send its body.
+/// Timeout for the request body.
 pub const BODY_TIME_MAX: Duration = Duration::from_secs(30);
-/// What it is told after that.
+/// Error message for a body that exceeds [`BODY_TIME_MAX`].
 pub const BODY_IS_LATE: &str = "The request body did not arrive in time";
-/// How long a client of HTTP/2 may take to make room for a piece of an answer. It is looked after
-/// once in [`HEAD_TIME_MAX`].
+/// Time that an HTTP/2 client may leave a response chunk unread. Checked once every
+/// [`HEAD_TIME_MAX`].
 const UNREAD_TIME_MAX: Duration = Duration::from_secs(20);
-/// Bytes of such a piece.
+/// Maximum size of such a chunk.
 const PIECE_BYTES_MAX: usize = 64 << 10;
-/// HTTP/2 pings on connections that say nothing: too eager ones kill healthy streams. Agents say
-/// something more often, so that tens of thousands of them cost none.
+/// Idle time before an HTTP/2 ping. Aggressive pings kill healthy streams. Agents send messages
+/// more often than this, so tens of thousands of them cause no pings.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
-/// How long their answer may take.
+/// Timeout for the reply to a ping.
 const PING_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// A server of HTTP/1.1 and HTTP/2 that keeps to these times once it knows which is spoken; until
-/// then [`Conduct`] does.
+/// Returns an HTTP/1.1 and HTTP/2 server builder with these timeouts. They apply only after
+/// protocol detection; [`SlowClientGuard`] covers the time before.
 #[must_use]
 pub fn server() -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
@@ -45,9 +45,9 @@ pub fn server() -> auto::Builder<TokioExecutor> {
     builder
 }
 
-/// What a client does on one connection, where the library would wait for it without end: for one
-/// whose first bytes could still become the preface of HTTP/2, and for one that speaks it and makes
-/// no room for an answer. Clones are the same.
+/// Detects two kinds of slow client that hyper would wait for indefinitely: one that stalls inside
+/// what could be the HTTP/2 preface, and an HTTP/2 client that stops reading a response. There is
+/// one guard per connection; clones share its state.
 #[derive(Debug, Clone, Default)]
 pub struct Conduct(Arc<Seen>);
 
@@ -57,17 +57,18 @@ struct Seen {
     answers: Mutex<Vec<Weak<Unread>>>,
 }
 
-/// Since when a piece of an answer waits for its reader, if one does.
+/// The time since which a response chunk has been waiting for the client, if any.
 type Unread = Mutex<Option<Instant>>;
 
 impl Conduct {
-    /// The head of a request is there.
+    /// Records that the headers of a request have arrived.
     pub fn has_asked(&self) {
         self.0.has_asked.store(true, Ordering::Relaxed);
     }
 
-    /// The same answer, watched if it is a stream of HTTP/2. Of HTTP/1.1 the kernel knows whether
-    /// it is read, and streams of gRPC have bounds of their own.
+    /// Wraps a streamed HTTP/2 response to track whether it is being read. Other responses are
+    /// returned unchanged: the TCP user timeout covers HTTP/1.1, and gRPC streams have their own
+    /// limits.
     #[must_use]
     pub fn watch(&self, answer: Response, version: Version) -> Response {
         let is_grpc = |media: &HeaderValue| media.as_bytes().starts_with(b"application/grpc");
@@ -84,23 +85,24 @@ impl Conduct {
         answer.map(|body| in_pieces(body, unread))
     }
 
-    /// Ends when the client has been waited for long enough, and says for what.
+    /// Resolves with the reason once the client has exceeded a timeout.
     pub async fn is_too_slow(&self) -> &'static str {
         loop {
             tokio::time::sleep(HEAD_TIME_MAX).await;
             if !self.0.has_asked.load(Ordering::Relaxed) {
-                return "nothing was asked in time";
+                return "timed out waiting for the first request";
             }
             let answers = self.0.answers.lock();
             let mut waiting = answers.iter().filter_map(|answer| *answer.upgrade()?.lock());
             if waiting.any(|since| since.elapsed() >= UNREAD_TIME_MAX) {
-                return "an answer is not read";
+                return "the client stopped reading a response";
             }
         }
     }
 }
 
-/// The library asks for the next piece when the reader has made room for the one before.
+/// Splits a body into chunks and timestamps each. hyper polls for the next chunk only after flow
+/// control has admitted the previous one.
 fn in_pieces(body: Body, unread: Arc<Unread>) -> Body {
     let begin = (body.into_data_stream(), Bytes::new(), unread);
     Body::from_stream(stream::try_unfold(begin, |(mut body, mut rest, unread)| async move {
@@ -124,7 +126,7 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    /// An answer of so many bytes at once, and then of nothing for ever.
+    /// Returns a tracked body that yields `bytes` bytes at once and then stays pending.
     fn watched(conduct: &Conduct, bytes: usize) -> axum::body::BodyDataStream {
         let all = stream::iter([Ok::<_, axum::Error>(vec![0; bytes])]).chain(stream::pending());
         conduct.has_asked();
@@ -137,9 +139,12 @@ mod tests {
         let conduct = Conduct::default();
         let mut body = watched(&conduct, 1);
         body.next().await.unwrap().unwrap();
-        assert_eq!(timeout(HOUR, conduct.is_too_slow()).await, Ok("an answer is not read"));
+        assert_eq!(
+            timeout(HOUR, conduct.is_too_slow()).await,
+            Ok("the client stopped reading a response")
+        );
         drop(body);
-        timeout(HOUR, conduct.is_too_slow()).await.expect_err("it was given up");
+        timeout(HOUR, conduct.is_too_slow()).await.expect_err("a dropped response is not tracked");
     }
 
     #[tokio::test(start_paused = true)]
@@ -154,7 +159,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = reading => unreachable!("the answer has no end"),
+            () = reading => unreachable!("the body never ends"),
             ended = timeout(HOUR, conduct.is_too_slow()) => ended.unwrap_err(),
         };
         assert_eq!(read, 20 * PIECE_BYTES_MAX);

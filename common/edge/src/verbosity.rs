@@ -1,5 +1,5 @@
-//! How much a process logs, and more of it for a time (spec §5.2, SET_LOGGING_LEVEL). Must not know
-//! who writes the lines: that one follows [`Verbosity::follow`].
+//! Raises the log level for a limited time (`SET_LOGGING_LEVEL`, `/logging/toggle`). The logging
+//! setup applies the changes through [`Verbosity::follow`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,24 +12,24 @@ use tokio::time::{Instant, timeout_at};
 use tracing::Level;
 use tracing::level_filters::LevelFilter;
 
-/// Longer than any process runs: the time after it can still be counted.
+/// Caps durations so that adding one to an `Instant` cannot overflow.
 const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-/// A level, and for how long.
+/// A temporary log level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Raise {
-    /// In Mesos' count, as [`level`] gives it.
+    /// Mesos' verbosity number, as returned by [`level`].
     pub level: u32,
-    /// After it everything is as before.
+    /// Time until the level reverts.
     pub duration: Duration,
 }
 
 impl Raise {
-    /// What `/logging/toggle` is asked for, `?level=1&duration=15mins`; none when it is only to
-    /// tell the level.
+    /// Parses a `/logging/toggle` query such as `?level=1&duration=15mins`. Returns `None` if it
+    /// only reads the level.
     ///
     /// # Errors
-    /// Says what is missing or cannot be read.
+    /// Fails if one of the two parameters is missing or malformed.
     pub fn asked(query: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
         let (level, duration) = match (query.get("level"), query.get("duration")) {
             (None, None) => return Ok(None),
@@ -44,7 +44,7 @@ impl Raise {
     }
 }
 
-/// How much this process logs now, in Mesos' count: 0 up to INFO, and more for what is finer.
+/// Returns the current log level as Mesos' verbosity: 0 up to INFO, 1 for DEBUG, 2 for TRACE.
 #[must_use]
 pub fn level() -> u32 {
     match LevelFilter::current().into_level() {
@@ -54,7 +54,7 @@ pub fn level() -> u32 {
     }
 }
 
-/// How much more than at its start a process is to log. Clones are the same switch.
+/// A handle to the temporary log level of the process. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Verbosity(Arc<watch::Sender<Raised>>);
 
@@ -71,7 +71,7 @@ impl Default for Verbosity {
 }
 
 impl Verbosity {
-    /// The level in force.
+    /// Returns the effective level.
     #[must_use]
     pub fn level(&self) -> u32 {
         let Raised { level, until } = *self.0.borrow();
@@ -79,20 +79,20 @@ impl Verbosity {
         raised.max(self::level())
     }
 
-    /// Sets a level for some time, in place of one that was set before. One below that of the
-    /// start changes nothing.
+    /// Sets a temporary level, replacing any earlier one. A level below the startup level has no
+    /// effect.
     pub fn raise(&self, Raise { level, duration }: Raise, principal: Option<&Principal>) {
         let principal = principal.map(Principal::as_str);
-        tracing::info!(principal, level, ?duration, "an operator sets how much is logged");
+        tracing::info!(principal, level, ?duration, "log level changed by an operator");
         let until = Instant::now() + duration.min(DURATION_MAX);
         self.0.send_replace(Raised { level, until });
     }
 
-    /// Tells every level that is set, and 0 when its time is over. Never ends.
+    /// Calls the callback with each new level, and with 0 when it expires. Never returns.
     pub async fn follow(self, mut tell: impl FnMut(u32)) {
         let mut changes = self.0.subscribe();
         loop {
-            // The other end stands in `self`: it does not go away.
+            // Cannot fail: `self` holds the sender.
             let _ = changes.changed().await;
             loop {
                 let Raised { level, until } = *changes.borrow_and_update();
@@ -124,7 +124,7 @@ mod tests {
         verbosity.raise(Raise { level: 3, duration: minutes(1) }, None);
         assert_eq!(levels.recv().await, Some(3));
         assert_eq!(verbosity.level(), 3);
-        // The first one's time is not that of the second.
+        // The second level has its own expiry, independent of the first.
         verbosity.raise(Raise { level: 1, duration: minutes(10) }, None);
         assert_eq!(levels.recv().await, Some(1));
         let begin = Instant::now();

@@ -1,6 +1,5 @@
-//! What one operation costs on an agent with no, 2,000 and 50,000 reservations, and what a
-//! freeze costs: `cargo bench -p holdfast-resources`. Prints times and asserts nothing, since
-//! machines differ; the numbers of a row should hardly grow from line to line.
+//! Times set operations and snapshots on an agent with 0, 2,000 and 50,000 reservations. Run with
+//! `cargo bench -p holdfast-resources`. It asserts nothing, but times should barely grow with size.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -14,7 +13,7 @@ use resources::types::role::Role;
 
 /// Reservations on the agent.
 const SIZES: [usize; 3] = [0, 2_000, 50_000];
-/// Calls per timing, and timings of which the shortest counts.
+/// Calls per timing, and the number of timings. The shortest timing is reported.
 const CALLS: u32 = 2_000;
 const TIMINGS: usize = 9;
 
@@ -41,7 +40,7 @@ fn shortest(mut call: impl FnMut()) -> Duration {
 fn line(size: usize) -> String {
     let mut total = Resources::new();
     total.add(&Resource::plain("cpus", Value::Scalar(Scalar::from_milli(1 << 40))));
-    // In an order that is not that of the set.
+    // Insert in a scrambled order.
     (0..size).for_each(|number| total.add(&reserved(number * 7919 % 50_000)));
     let resource = reserved(size / 2);
     let reserve = Operation::Reserve { resources: vec![resource.clone()], source: Vec::new() };
@@ -71,7 +70,7 @@ fn line(size: usize) -> String {
     )
 }
 
-#[expect(clippy::print_stdout, reason = "the numbers are what it is run for")]
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn main() {
     println!("  size       add  subtract  contains     check     apply   freeze+apply");
     for size in SIZES {

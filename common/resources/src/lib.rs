@@ -1,16 +1,18 @@
-//! The shared vocabulary of Holdfast and its arithmetic. Pure: no clock, randomness, hash map,
-//! float arithmetic, lock, thread, `async` or I/O.
+//! Holdfast's shared domain types and resource arithmetic. The replicated state machine depends on
+//! this crate, so it is deterministic: no clock, randomness, hash map, lock, thread or I/O, and
+//! floats only at the wire boundary. Many error messages end up in the replicated state and its
+//! digest, and must not change without a feature level.
 //!
-//! Reading order: [`text`], [`id`], [`time`], [`role`], [`value`] (`ranges.rs`, `items.rs`),
-//! `short.rs`, [`stack`], [`resource`] (text: `display.rs`), [`form`] (the three wire formats; in
-//! by `upgrade.rs`, out by `downgrade.rs`, leniency in `lenient.rs`), [`opaque`], [`framework`],
-//! [`task`], [`status_view`], [`task_head`], [`kill_policy`], [`operation`], [`validate`] (the
-//! rules: `rules.rs`, [`framework_rules`], [`task_rules`], [`capability`]; quotes in messages:
-//! [`brief`]), [`collection`] (key: `identity.rs`, `encode.rs`; hash: [`digest`]), [`trie`] and
-//! [`persistent`] (the trees that all stands in), [`conversion`] (entries: `exchange.rs`),
-//! [`earlier`], [`conflict`], [`stable`] (names of reservations and volumes), [`lease`], [`parse`],
-//! [`quantity`], [`quota`], [`weight`], [`compatibility`], [`volume_path`], [`machine`],
-//! [`members`], [`message`] (what master and agent tell each other).
+//! - `types`: ids, roles, timestamps and shared strings
+//! - `resource`: a single resource, its value and its reservations
+//! - `set`: sets of resources and their arithmetic
+//! - `operation`: operations such as RESERVE and CREATE, their validation and effects
+//! - `task`: frameworks, tasks and statuses
+//! - `cluster`: quota, weights, maintenance, membership and master-agent messages
+//! - `format`: Mesos' wire formats and the text formats of flags
+//! - `containers`: persistent collections with cheap clones
+//!
+//! See `docs/reference/resources.md` and `docs/reference/operations.md` for the semantics.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,

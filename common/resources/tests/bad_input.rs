@@ -1,5 +1,5 @@
-//! Input that is wrong in itself: each is refused, with the position of the bad element, by a
-//! message of sane length without control characters.
+//! Checks that invalid input is rejected with the index of the bad element, in a message of bounded
+//! length without control characters.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use resources::types::id::{AgentId, Principal};
 use resources::types::role::Role;
 use serde_json::{Value, json};
 
-/// No message of this crate is longer, whatever it quotes.
+/// Maximum length of any error message, whatever it quotes.
 const MESSAGE_CHARS_MAX: usize = 1000;
 
 fn is_sane(message: &str) -> bool {
@@ -24,7 +24,7 @@ fn form(object: &Value) -> ResourceForm {
     serde_json::from_value(object.clone()).unwrap_or_else(|error| panic!("{object}: {error}"))
 }
 
-/// An object stands at position 1 of a list, behind a good one.
+/// Checks that `object` is rejected at index 1 of a list, after a valid one.
 #[track_caller]
 fn refused(object: &Value, expected: &str) {
     let good = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}});

@@ -1,6 +1,4 @@
-//! Which operations are refused in themselves (`validate`), and which do not apply to a set
-//! (`Resources::apply`): a table for each rule of spec §2.2 that has no conformance case in
-//! this crate.
+//! Table tests of the validation and application rules that have no conformance case in this crate.
 
 use resources::format::parse;
 use resources::format::wire::ResourceForm;
@@ -11,7 +9,7 @@ use resources::set::Resources;
 use resources::types::id::Principal;
 use resources::types::role::Role;
 
-/// Reads one resource: name, size, the top of the stack for `ads`, further fields.
+/// Builds a resource from a name, a size, a reservation for `ads` and further fields.
 fn resource(name: &str, size: f64, reservation: &str, more: &str) -> Resource {
     let text = format!(
         r#"{{"name": "{name}", "type": "SCALAR", "scalar": {{"value": {size}}},
@@ -81,7 +79,7 @@ fn re_reserve() {
     check(with(vec![cpus(1.0, "")]), "differ in more than");
     check(with(vec![cpus(1.0, ""), cpus(1.0, STATIC)]), "different reservations");
     check(with(vec![cpus(2.0, &OPS.replace("ads", "web"))]), "ok");
-    // An agent could not restart with these: its command line declares something else.
+    // These would not match the agent's flags after a restart.
     check(with(vec![cpus(2.0, STATIC)]), "STATIC reservation can only be");
     let eng = STATIC.replace("ads", "eng");
     let refined = |role: &str| cpus(2.0, &format!("{eng}, {}", OPS.replace("ads", role)));

@@ -1,4 +1,4 @@
-//! What the TLS library needs to serve and to call, made of the operator's files. Next: `lib.rs`.
+//! Builds the rustls server and client configurations from the certificate files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,29 +11,29 @@ use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig}
 
 use crate::files::{Files, Identity, LoadError, Part};
 
-/// Protocols of listeners, the preferred one first.
+/// ALPN protocols of listeners, in order of preference.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Whether who connects must show a certificate.
+/// The policy for client certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clients {
-    /// Everybody. Without a named authority, our own certificate file is the authority.
+    /// A certificate is required. Without a CA file, our own certificate file is the trust root.
     MustShow,
-    /// Nobody. With a named authority one is asked for, and one that is shown must be right.
+    /// A certificate is optional. With a CA file, one is requested and must be valid if presented.
     MayShow,
 }
 
-/// One state of the files.
+/// The configurations built from one version of the files.
 #[derive(Debug)]
 pub(crate) struct Configs {
-    /// None without a certificate of our own.
+    /// `None` if we have no certificate.
     pub(crate) server: Option<Arc<ServerConfig>>,
     pub(crate) client: Arc<ClientConfig>,
     own: Option<Own>,
 }
 
-/// Our certificate, and who judges it as the other side does.
+/// Our certificate chain, and a verifier that checks it as a peer would.
 #[derive(Debug)]
 struct Own {
     chain: Vec<CertificateDer<'static>>,
@@ -63,7 +63,7 @@ impl Configs {
         Ok(Self { server: server.map(Arc::new), client: Arc::new(client), own })
     }
 
-    /// What is to be said of the own certificate's end, if that comes within this time.
+    /// Describes the expiry of our certificate if it is within `time`.
     pub(crate) fn end_within(&self, time: Duration) -> Option<String> {
         let Own { chain, judge } = self.own.as_ref()?;
         let (leaf, between) = chain.split_first()?;
@@ -80,19 +80,19 @@ impl Configs {
                     |hours| format!("expires in {} days and {} hours", hours / 24, hours % 24),
                 ))
             }
-            // Whatever else is wrong with it is for those to judge who see it.
+            // Other problems are reported by the peers that verify it.
             Ok(_) | Err(_) => None,
         }
     }
 }
 
-/// The one whose build needs a C compiler and nothing else.
+/// Uses `ring`, which needs only a C compiler to build.
 #[expect(deprecated, reason = "the other provider needs cmake and more at each build")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Whom we trust: the named authorities, or who shows what we show.
+/// Returns the trust roots: the CA file if given, otherwise our own certificate chain.
 fn roots(
     files: &Files,
     identity: Option<&Identity>,
@@ -101,7 +101,7 @@ fn roots(
     let (part, trusted) = match (authorities, identity) {
         (Some(authorities), _) => (Part::Ca, authorities),
         (None, Some(own)) => (Part::Cert, own.chain.as_slice()),
-        (None, None) => return Err(files.error(Part::Ca, "expected an authority")),
+        (None, None) => return Err(files.error(Part::Ca, "expected a CA certificate")),
     };
     let mut roots = RootCertStore::empty();
     for certificate in trusted {

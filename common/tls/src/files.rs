@@ -1,5 +1,4 @@
-//! The files that an operator names: a certificate with its chain, its key, and the authority of
-//! the other side, all PEM. Next: `configs.rs`.
+//! Reads the PEM files: a certificate chain, its private key, and the CAs that verify peers.
 
 use std::fmt;
 use std::fs;
@@ -10,46 +9,46 @@ use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use thiserror::Error;
 
-/// Where an identity stands. A certificate without a key is none; without an authority whoever
-/// shows this very certificate, or one that its file holds the issuer of, is trusted.
+/// The paths of the TLS files. `cert` and `key` must be given together. Without `ca`, the
+/// certificates in `cert` are the trust roots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Files {
-    /// The certificate, and those between it and its authority.
+    /// The certificate, followed by any intermediates.
     pub cert: Option<PathBuf>,
-    /// Its key.
+    /// The private key.
     pub key: Option<PathBuf>,
-    /// Authorities that the other side's certificate must come from.
+    /// The CAs that must have issued the peer's certificate.
     pub ca: Option<PathBuf>,
 }
 
-/// Which of the files.
+/// One of the TLS files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     /// The certificate.
     Cert,
-    /// Its key.
+    /// The private key.
     Key,
-    /// The authorities.
+    /// The CA certificates.
     Ca,
 }
 
-/// Why files make no identity.
+/// A missing or unusable TLS file.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{}: {reason}", path.display())]
 pub struct LoadError {
-    /// Which file it is about.
+    /// The affected file.
     pub part: Part,
-    /// Its path; empty where it is the file that is missing.
+    /// Its path, or empty if it was not configured.
     pub path: PathBuf,
-    /// What is wrong, and what was expected.
+    /// A description of the problem.
     pub reason: String,
 }
 
-/// Tells a file from the one that had its name before: times, length and number of each.
+/// The modification time, size and inode of each file, to detect changes.
 pub(crate) type Stamp = [Option<(i64, i64, u64, u64)>; 3];
 
 impl Files {
-    /// Whether both name authorities that can be read, and have none in common.
+    /// Returns whether both have readable CA files with no certificate in common.
     #[must_use]
     pub fn is_apart_from(&self, other: &Self) -> bool {
         match (self.authorities(), other.authorities()) {
@@ -65,15 +64,15 @@ impl Files {
         })
     }
 
-    /// The certificate with its chain, and its key, if there are any.
+    /// Reads the certificate chain and key, if configured.
     pub(crate) fn identity(&self) -> Result<Option<Identity>, LoadError> {
         let missing = |part, reason: &str| {
             Err(LoadError { part, path: PathBuf::new(), reason: reason.to_owned() })
         };
         match (&self.cert, &self.key) {
             (None, None) => Ok(None),
-            (Some(_), None) => missing(Part::Key, "expected beside the certificate"),
-            (None, Some(_)) => missing(Part::Cert, "expected beside the key"),
+            (Some(_), None) => missing(Part::Key, "required with a certificate"),
+            (None, Some(_)) => missing(Part::Cert, "required with a key"),
             (Some(cert), Some(key)) => {
                 let chain = certificates(Part::Cert, cert)?;
                 let key = PrivateKeyDer::from_pem_file(key)
@@ -83,12 +82,12 @@ impl Files {
         }
     }
 
-    /// The authorities, if any are named.
+    /// Reads the CA certificates, if configured.
     pub(crate) fn authorities(&self) -> Result<Option<Vec<CertificateDer<'static>>>, LoadError> {
         self.ca.as_deref().map(|ca| certificates(Part::Ca, ca)).transpose()
     }
 
-    /// An error about one of them.
+    /// Builds an error about one of the files.
     pub(crate) fn error(&self, part: Part, reason: impl fmt::Display) -> LoadError {
         let path = match part {
             Part::Cert => &self.cert,
@@ -107,7 +106,7 @@ impl fmt::Display for Files {
     }
 }
 
-/// What proves who we are.
+/// A certificate chain with its private key.
 pub(crate) struct Identity {
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,

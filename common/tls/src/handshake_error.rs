@@ -1,5 +1,5 @@
-//! Why a handshake failed, in words that name what an operator can mend. The library's own texts
-//! tell of alerts and contexts. Next: `stream.rs`.
+//! Translates rustls errors into messages that an operator can act on, and rate-limits their
+//! logging.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rustls::{AlertDescription, CertificateError, Error as TlsError};
 
-/// An address that keeps failing is told once in this time.
+/// Minimum time between warnings about one address.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
-/// Addresses that are remembered for that.
+/// Maximum number of addresses tracked for rate limiting.
 const ADDRESSES_MAX: usize = 1_024;
 
-/// What an error says about certificates or TLS, if it is about them.
+/// Describes the TLS error in an error's source chain, if there is one.
 #[must_use]
 pub fn reason(error: &(dyn Error + 'static)) -> Option<String> {
     let mut next = Some(error);
@@ -23,11 +23,11 @@ pub fn reason(error: &(dyn Error + 'static)) -> Option<String> {
         if let Some(error) = error.downcast_ref::<TlsError>() {
             return Some(words(error));
         }
-        // HTTP/2 keeps no more than the text of an I/O error.
+        // HTTP/2 keeps only the text of an I/O error.
         if let Some(alert) = alert_in(&error.to_string()) {
             return Some(words(&TlsError::AlertReceived(alert)));
         }
-        // An I/O error names the source of what it holds, and not that itself.
+        // `io::Error::source` skips the wrapped error, so unwrap it explicitly.
         let held = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         next = match held {
             Some(held) => Some(held),
@@ -53,22 +53,22 @@ fn alert_in(text: &str) -> Option<AlertDescription> {
 
 fn words(error: &TlsError) -> String {
     match error {
-        TlsError::NoCertificatesPresented => "it shows no certificate".to_owned(),
+        TlsError::NoCertificatesPresented => "it presented no certificate".to_owned(),
         TlsError::InvalidCertificate(error) => format!("its certificate {}", flaw(error)),
         TlsError::AlertReceived(alert) => match alert {
             AlertDescription::CertificateRequired => {
-                "the other side wants a certificate of ours".to_owned()
+                "the peer requires a client certificate".to_owned()
             }
             AlertDescription::CertificateExpired => {
-                "the other side finds our certificate expired".to_owned()
+                "the peer rejected our certificate as expired".to_owned()
             }
             AlertDescription::UnknownCA => {
-                "the other side does not know the authority of our certificate".to_owned()
+                "the peer does not trust the CA of our certificate".to_owned()
             }
             AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
-                "the other side does not accept our certificate".to_owned()
+                "the peer rejected our certificate".to_owned()
             }
-            other => format!("the other side refuses: {other:?}"),
+            other => format!("the peer rejected the handshake: {other:?}"),
         },
         TlsError::InvalidMessage(_) => "it does not speak TLS".to_owned(),
         other => other.to_string(),
@@ -83,9 +83,9 @@ fn flaw(error: &CertificateError) -> String {
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "is not valid yet (is the clock right?)".to_owned()
         }
-        CertificateError::UnknownIssuer => "comes from an authority that is not ours".to_owned(),
+        CertificateError::UnknownIssuer => "was issued by an untrusted CA".to_owned(),
         CertificateError::NotValidForNameContext { expected, presented } => {
-            // Each as the library prints it: `DnsName("a.example")`, `IpAddress(10.0.0.1)`.
+            // rustls formats names as `DnsName("a.example")` or `IpAddress(10.0.0.1)`.
             let bare = |name: &String| {
                 let name = name.split_once('(').map_or(name.as_str(), |(_, name)| name);
                 name.trim_matches([')', '"']).to_owned()
@@ -93,11 +93,11 @@ fn flaw(error: &CertificateError) -> String {
             let names: Vec<String> = presented.iter().map(bare).collect();
             format!("is for {}, not for {}", names.join(", "), expected.to_str())
         }
-        other => format!("is wrong: {other}"),
+        other => format!("is invalid: {other}"),
     }
 }
 
-/// Tells of refused handshakes, and of each address only now and then: anybody may knock.
+/// Logs rejected handshakes, rate-limited per address because anyone can connect.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals(Mutex<BTreeMap<IpAddr, Instant>>);
 
@@ -105,16 +105,16 @@ impl Refusals {
     pub(crate) fn tell(&self, peer: SocketAddr, error: &io::Error) {
         match reason(error) {
             Some(reason) if self.is_due(peer.ip()) => {
-                tracing::warn!(%peer, reason, "a connection was refused");
+                tracing::warn!(%peer, reason, "TLS connection rejected");
             }
-            reason => tracing::debug!(%peer, %error, reason, "no handshake"),
+            reason => tracing::debug!(%peer, %error, reason, "TLS handshake failed"),
         }
     }
 
-    /// The same for a connection that is refused after its handshake.
+    /// Logs a connection that was rejected after its handshake.
     pub(crate) fn tell_why(&self, peer: SocketAddr, reason: &str) {
         if self.is_due(peer.ip()) {
-            tracing::warn!(%peer, reason, "a connection was refused");
+            tracing::warn!(%peer, reason, "TLS connection rejected");
         }
     }
 
@@ -124,7 +124,7 @@ impl Refusals {
             told.retain(|_, at| now.duration_since(*at) < TELL_AGAIN);
         }
         let is_due = told.get(&address).is_none_or(|at| now.duration_since(*at) >= TELL_AGAIN);
-        // Whoever comes while the list is full is not told of: the log is no place for a flood.
+        // While the table is full, new addresses are not logged, so a flood cannot fill the log.
         if is_due && told.len() < ADDRESSES_MAX {
             told.insert(address, now);
             return true;

@@ -1,10 +1,11 @@
-//! TLS for every socket of the cluster: certificates from files that are read again when they
-//! change, handshakes under a deadline, and one kind of byte stream for connections with TLS and
-//! without. Must not know who listens or what is said.
+//! TLS for all sockets of the cluster, built on rustls. `Tls` loads certificates from files,
+//! reloads them when they change, and runs handshakes with a timeout.
 //!
-//! Reading order: `files.rs` (what the operator names), `configs.rs` (what the library makes of
-//! it), this file (one name for all of it), `renewal.rs`, `stream.rs` (connections), `refusal.rs`
-//! (why a handshake failed, in words).
+//! - `files.rs`: reads the PEM files
+//! - `configs.rs`: builds the rustls configurations
+//! - `renewal.rs`: reloads changed files and warns before expiry
+//! - `stream.rs`: one stream type for plain and TLS connections
+//! - `handshake_error.rs`: readable, rate-limited handshake errors
 
 mod configs;
 mod files;
@@ -35,11 +36,11 @@ pub use crate::files::{Files, LoadError, Part};
 pub use crate::handshake_error::reason;
 pub use crate::stream::{Parked, Stream};
 
-/// How long the other side may take for its part of a handshake.
+/// Timeout for a handshake.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
-/// First byte of a handshake.
+/// The record type that starts a TLS handshake.
 const HANDSHAKE: u8 = 22;
-/// The answer to whoever speaks HTTP without TLS.
+/// The response to a plain HTTP request on a TLS port.
 const USE_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
     Content-Length: 38\r\nConnection: close\r\n\r\nThis port speaks TLS: use https://...\n";
 
@@ -50,8 +51,8 @@ pub fn host(address: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
-/// One identity: a certificate with its key, and whom it trusts. Clones share it, and so its
-/// renewals. Connections keep what they began with.
+/// A certificate, its key and the trusted CAs. Clones share reloads; open connections keep the
+/// certificate that they started with.
 #[derive(Debug, Clone)]
 pub struct Tls(Arc<Shared>);
 
@@ -64,25 +65,25 @@ struct Shared {
 }
 
 impl Tls {
-    /// Reads the files.
+    /// Loads the certificate files.
     ///
     /// # Errors
-    /// Names the file and what is wrong with it.
+    /// Names the unusable file and the problem.
     pub fn load(files: Files, clients: Clients) -> Result<Self, LoadError> {
         let current = RwLock::new(Configs::load(&files, clients)?);
         Ok(Self(Arc::new(Shared { files, clients, current, refusals: Refusals::default() })))
     }
 
-    /// Shakes hands with somebody who connected. None when nothing comes of it: the log is told
-    /// why, at most once a minute for each address.
+    /// Runs the server side of a handshake. On failure, returns `None` and logs the reason, at most
+    /// once a minute per address.
     pub async fn accept(&self, stream: TcpStream, peer: SocketAddr) -> Option<Stream> {
         let shaken = timeout(HANDSHAKE_TIME_MAX, self.shake(stream)).await;
         let shaken = shaken.unwrap_or_else(|elapsed| Err(elapsed.into()));
         shaken.inspect_err(|error| self.0.refusals.tell(peer, error)).ok()
     }
 
-    /// Whether `peer` has shown a certificate that is valid for one of `hosts`. If not, the log is
-    /// told as by [`Self::accept`].
+    /// Returns whether the peer's certificate is valid for one of `hosts`. Logs a rejection like
+    /// [`Self::accept`].
     #[must_use]
     pub fn admits(&self, stream: &Stream, peer: SocketAddr, hosts: &[&str]) -> bool {
         let shown = stream.certificate().and_then(|it| ParsedCertificate::try_from(it).ok());
@@ -91,7 +92,7 @@ impl Tls {
             shown.is_some_and(|it| names.any(|name| verify_server_name(&it, &name).is_ok()));
         if !is_named {
             let hosts = hosts.join(", ");
-            let reason = format!("its certificate is for none of the known peers ({hosts})");
+            let reason = format!("its certificate matches no known peer ({hosts})");
             self.0.refusals.tell_why(peer, &reason);
         }
         is_named
@@ -111,12 +112,11 @@ impl Tls {
         TlsAcceptor::from(config).accept(stream.into()).await.map(Stream::accepted)
     }
 
-    /// Shakes hands with `host`, whom we have connected to.
+    /// Runs the client side of a handshake with `host`.
     ///
     /// # Errors
-    /// When the other side is too slow, or its certificate is wrong: [`reason`] has words for it.
-    /// A process that dies under the handshake is a reset connection, whichever way the system
-    /// tells it.
+    /// Fails on a timeout or an invalid certificate, which [`reason`] can describe. A peer that
+    /// dies during the handshake is always reported as a connection reset.
     pub async fn connect(&self, stream: TcpStream, host: &str) -> io::Result<Stream> {
         let name = ServerName::try_from(host.to_owned())
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
@@ -130,7 +130,7 @@ impl Tls {
         })
     }
 
-    /// What an HTTP client of ours needs, as it stands now.
+    /// Returns the current client configuration, for HTTP clients.
     #[must_use]
     pub fn client_config(&self) -> ClientConfig {
         ClientConfig::clone(&self.client())

@@ -1,6 +1,5 @@
-//! Certificates come to their end while processes run: the files are looked at again and again,
-//! and what is new in them holds for connections that are made from then on. Must not know how a
-//! handshake goes. Next: `stream.rs`.
+//! Reloads the certificate files when they change, and warns before our certificate expires.
+//! Reloaded files apply to new connections only.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,30 +8,31 @@ use crate::configs::Configs;
 use crate::files::Stamp;
 use crate::{Shared, Tls};
 
-/// Time between two looks at the files.
+/// Interval at which the files are polled.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Looks that a certificate and its key may disagree: they are replaced one after the other.
+/// Failed reloads before a warning. Certificate and key may briefly mismatch while being replaced.
 const UNREADY_LOOKS: u32 = 5;
-/// How long before its end a certificate is spoken of.
+/// Time before expiry at which warnings start.
 const SPEAK_BEFORE: Duration = Duration::from_secs(14 * 24 * 3600);
-/// Looks until it is spoken of again: a day.
+/// Polls between expiry warnings: one day.
 const SPEAK_AGAIN: u32 = 24 * 3600;
 
 impl Tls {
-    /// Takes over what changes in the files. What cannot be used changes nothing and is told
-    /// once. Also says in time that the own certificate comes to its end. Never returns.
+    /// Polls the files and reloads them on change. Unusable files are logged once and leave the old
+    /// certificates in use. Also warns before our certificate expires. Runs until the process
+    /// exits.
     pub async fn renew(self) {
         let mut looks = Looks::default();
         loop {
             let shared = Arc::clone(&self.0);
-            // Files may lie on a disk that does not answer.
+            // File access can block, for example on a hung disk.
             let looking = tokio::task::spawn_blocking(move || {
                 looks.look(&shared);
                 looks
             });
             match looking.await {
                 Ok(after) => looks = after,
-                // The process ends.
+                // The runtime is shutting down.
                 Err(_) => return,
             }
             tokio::time::sleep(LOOK_INTERVAL).await;
@@ -40,20 +40,20 @@ impl Tls {
     }
 }
 
-/// What was found so far.
+/// The state of the reload loop.
 #[derive(Debug, Default)]
 pub(crate) struct Looks {
-    /// The files whose content is in force.
+    /// The version of the files in use.
     stamp: Option<Stamp>,
     unready: u32,
-    /// Looks until the end of the certificate is a matter again.
+    /// Polls until the next expiry warning.
     silence: u32,
 }
 
 impl Looks {
     pub(crate) fn look(&mut self, shared: &Shared) {
         let stamp = shared.files.stamp();
-        // Also at the first look: the files may have changed since the start.
+        // The first poll also reloads, as the files may have changed since startup.
         if self.stamp != Some(stamp) {
             self.take_over(shared, stamp);
         }
@@ -62,7 +62,7 @@ impl Looks {
             && let Some(end) = shared.current.read().end_within(SPEAK_BEFORE)
         {
             self.silence = SPEAK_AGAIN;
-            tracing::warn!(files = %shared.files, "the own certificate {end}: renew it");
+            tracing::warn!(files = %shared.files, "our TLS certificate {end}; renew it");
         }
     }
 
@@ -71,14 +71,14 @@ impl Looks {
             Ok(configs) => {
                 *shared.current.write() = configs;
                 if self.stamp.replace(stamp).is_some() {
-                    tracing::info!(files = %shared.files, "renewed certificates are in force");
+                    tracing::info!(files = %shared.files, "reloaded the TLS certificates");
                 }
                 (self.unready, self.silence) = (0, 0);
             }
             Err(error) => {
                 self.unready = self.unready.saturating_add(1);
                 if self.unready == UNREADY_LOOKS {
-                    tracing::warn!(%error, "new certificates cannot be used: the old ones stay");
+                    tracing::warn!(%error, "cannot reload the certificates; keeping the old ones");
                 }
             }
         }

@@ -1,6 +1,6 @@
-//! One kind of byte stream for connections with TLS and without. A stream belongs to the runtime
-//! on which it was made, whose thread wakes its readers; [`Stream::park`] takes it off, so that a
-//! handshake happens on one thread and everything after it on another.
+//! One stream type for plain and TLS connections. A stream is registered with the runtime that
+//! created it; [`Stream::park`] detaches it, so that it can move to another runtime after the
+//! handshake.
 
 use std::io;
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{client, server};
 
-/// A connection.
+/// A plain or TLS connection.
 #[derive(Debug)]
 pub struct Stream(Kind);
 
@@ -22,14 +22,14 @@ enum Kind {
     Connected(Box<client::TlsStream<Socket>>),
 }
 
-/// A connection on its way to another runtime.
+/// A connection that is detached from any runtime.
 #[derive(Debug)]
 pub struct Parked {
     stream: Stream,
     socket: std::net::TcpStream,
 }
 
-/// A TCP connection that can be taken out of the TLS around it for a moment.
+/// A TCP socket that can be taken out of its TLS wrapper temporarily.
 #[derive(Debug)]
 pub(crate) struct Socket(Option<TcpStream>);
 
@@ -54,13 +54,13 @@ impl Stream {
         Self(Kind::Connected(Box::new(stream)))
     }
 
-    /// Whether the other side has shown a certificate that we trust.
+    /// Returns whether the peer presented a trusted certificate.
     #[must_use]
     pub fn is_certified(&self) -> bool {
         self.certificate().is_some()
     }
 
-    /// The verified certificate of the other side.
+    /// Returns the peer's verified certificate.
     pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
         match &self.0 {
             Kind::Plain(_) => None,
@@ -69,11 +69,10 @@ impl Stream {
         }
     }
 
-    /// Copies the first bytes that the other side has sent, and leaves them to be read. Waits for
-    /// at least one; none means the end.
+    /// Reads the first bytes without consuming them. Waits for at least one; 0 means end of stream.
     ///
     /// # Errors
-    /// Whatever the connection says.
+    /// Returns any I/O error.
     pub async fn peek(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         match &mut self.0 {
             Kind::Plain(socket) => socket.get()?.peek(bytes).await,
@@ -94,10 +93,10 @@ impl Stream {
         }
     }
 
-    /// Takes the connection off this runtime.
+    /// Detaches the connection from the current runtime.
     ///
     /// # Errors
-    /// Whatever the system says; the connection is lost then.
+    /// Returns any I/O error, which closes the connection.
     pub fn park(mut self) -> io::Result<Parked> {
         let socket = self.socket().0.take().ok_or(io::ErrorKind::NotConnected)?;
         Ok(Parked { socket: socket.into_std()?, stream: self })
@@ -113,10 +112,10 @@ impl Stream {
 }
 
 impl Parked {
-    /// Goes on with the connection on the runtime of this task.
+    /// Attaches the connection to the current runtime.
     ///
     /// # Errors
-    /// Whatever the system says; the connection is lost then.
+    /// Returns any I/O error, which closes the connection.
     pub fn unpark(self) -> io::Result<Stream> {
         let Self { mut stream, socket } = self;
         *stream.socket() = TcpStream::from_std(socket)?.into();
@@ -176,7 +175,7 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// Calls the same method of whatever stands inside.
+/// Delegates a call to the inner stream.
 macro_rules! inside {
     ($stream:expr, $inner:ident => $call:expr) => {
         match &mut $stream.get_mut().0 {

@@ -1,4 +1,4 @@
-//! Attributes of agents ⇄ `Attribute` (spec §1.3). Next: `convert/agent.rs`.
+//! Converts agent attributes to and from `mesos.v1.Attribute`.
 
 use thiserror::Error;
 
@@ -10,7 +10,7 @@ use crate::convert::InvalidWire;
 use crate::mesos::v1;
 use crate::mesos::v1::value;
 
-/// Why an attribute is none.
+/// An invalid attribute.
 #[derive(Debug, Clone, PartialEq, Error)]
 pub enum InvalidAttribute {
     /// The empty name.
@@ -19,29 +19,29 @@ pub enum InvalidAttribute {
     /// SET, or a type that does not exist.
     #[error("type of attribute '{name}' is not supported")]
     Type {
-        /// Whose.
+        /// The attribute's name.
         name: String,
     },
     /// `type` names a field that is not set.
     #[error("attribute '{name}' has no value of its type")]
     Value {
-        /// Whose.
+        /// The attribute's name.
         name: String,
     },
     /// NaN, an infinity, or beyond [`Scalar::MAX`].
     #[error("value of attribute '{name}' is {}, which is no amount", truncate::number(*value))]
     Amount {
-        /// Whose.
+        /// The attribute's name.
         name: String,
-        /// What was found.
+        /// The rejected value.
         value: f64,
     },
 }
 
-/// An attribute; of its value fields only that of its type counts.
+/// Converts an attribute, reading only the value field that matches its type.
 ///
 /// # Errors
-/// When the name is empty, or the value is missing or of a type that attributes do not have.
+/// Fails if the name is empty, the type is unsupported, or the value is missing or out of range.
 pub fn from_wire(wire: v1::Attribute) -> Result<Attribute, InvalidAttribute> {
     let name = wire.name;
     if name.is_empty() {
@@ -69,10 +69,10 @@ pub fn from_wire(wire: v1::Attribute) -> Result<Attribute, InvalidAttribute> {
     }
 }
 
-/// Attributes in their order.
+/// Converts a list of attributes.
 ///
 /// # Errors
-/// Names the first one that is none.
+/// Reports the first invalid attribute and its index.
 pub fn list_from_wire(wire: Vec<v1::Attribute>) -> Result<Vec<Attribute>, InvalidWire> {
     let convert = |(index, attribute)| {
         from_wire(attribute).map_err(|source| InvalidWire::Attribute { index, source })
@@ -80,7 +80,7 @@ pub fn list_from_wire(wire: Vec<v1::Attribute>) -> Result<Vec<Attribute>, Invali
     wire.into_iter().enumerate().map(convert).collect()
 }
 
-/// The attribute as the wire carries it.
+/// Converts an attribute to its message.
 #[must_use]
 pub fn to_wire(attribute: &Attribute) -> v1::Attribute {
     let mut wire = v1::Attribute { name: attribute.name.clone(), ..Default::default() };

@@ -1,4 +1,4 @@
-//! `FrameworkInfo` ⇄ the domain's framework (spec §1.9.1, §3, §4.2). Next: `convert/task.rs`.
+//! Converts frameworks to and from `mesos.v1.FrameworkInfo`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +12,10 @@ use resources::types::id::{FrameworkId, Principal};
 use crate::mesos::v1;
 use crate::mesos::v1::framework_info::capability;
 
-/// A framework as it says it is. `authenticated` is filled in where it names no principal.
+/// Validates and converts a `FrameworkInfo`. The principal defaults to `authenticated`.
 ///
 /// # Errors
-/// The first rule of spec §4.2 that it breaks.
+/// Returns the first violation.
 pub fn from_wire(
     mut wire: v1::FrameworkInfo,
     authenticated: Option<&Principal>,
@@ -45,18 +45,18 @@ pub fn from_wire(
     })
 }
 
-/// The id that it says it has; the empty one is none.
+/// Returns the framework id. An empty id counts as unset.
 ///
 /// # Errors
-/// When it has not the form of an id.
+/// Fails if the id is malformed.
 pub fn id_from_wire(wire: &v1::FrameworkInfo) -> Result<Option<FrameworkId>, InvalidFramework> {
     framework_rules::id(wire.id.as_ref().map(|id| id.value.as_str()))
 }
 
-/// The framework as it gave itself, with its id: for readers, agents and executors.
+/// Returns the framework's original message, with its id and effective principal.
 #[must_use]
 pub fn to_wire(info: &FrameworkInfo, id: &FrameworkId) -> v1::FrameworkInfo {
-    // Those that this program made are readable. Of others the domain's fields are left.
+    // The stored bytes were encoded by `from_wire`. If they do not decode, use the domain fields.
     let given = v1::FrameworkInfo::decode(info.wire.as_bytes()).unwrap_or_default();
     v1::FrameworkInfo {
         id: Some(v1::FrameworkId { value: id.to_string() }),
@@ -67,13 +67,13 @@ pub fn to_wire(info: &FrameworkInfo, id: &FrameworkId) -> v1::FrameworkInfo {
     }
 }
 
-/// Capabilities that are newer than this program are left out.
+/// Returns `None` for capabilities that this version does not know.
 fn capability_from_wire(wire: &v1::framework_info::Capability) -> Option<FrameworkCapability> {
     let kind = capability::Type::try_from(wire.r#type?).ok()?;
     kind.as_str_name().parse().ok()
 }
 
-/// Roles with the alternatives that they name; those without the message have no own minimum.
+/// Returns the minimum offer sizes by role, skipping roles that set none.
 fn filters(wire: &v1::FrameworkInfo) -> BTreeMap<String, Vec<BTreeMap<String, f64>>> {
     let amounts = |quantities: &v1::offer_filters::ResourceQuantities| {
         quantities.quantities.iter().map(|(name, amount)| (name.clone(), amount.value)).collect()

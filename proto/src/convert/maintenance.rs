@@ -1,23 +1,23 @@
-//! Maintenance schedules and machines (spec §1.9.4). Next: `convert/agent.rs`.
+//! Converts maintenance schedules and machine ids.
 
 use resources::cluster::machine::{InvalidSchedule, MachineId, Unavailability, Window};
 
 use crate::mesos::v1;
 use crate::mesos::v1::maintenance;
 
-/// Machines in the order given.
+/// Converts a list of machine ids.
 ///
 /// # Errors
-/// The first that is none.
+/// Reports the first invalid machine.
 pub fn machines_from_wire(wire: &[v1::MachineId]) -> Result<Vec<MachineId>, InvalidSchedule> {
     let machine = |id: &v1::MachineId| MachineId::parse(id.hostname.as_deref(), id.ip.as_deref());
     wire.iter().map(machine).collect()
 }
 
-/// The windows of a schedule.
+/// Converts the windows of a schedule.
 ///
 /// # Errors
-/// The first machine that is none.
+/// Reports the first invalid machine.
 pub fn schedule_from_wire(wire: &maintenance::Schedule) -> Result<Vec<Window>, InvalidSchedule> {
     let window = |window: &maintenance::Window| {
         let machines = machines_from_wire(&window.machine_ids)?;
@@ -31,7 +31,7 @@ pub fn schedule_from_wire(wire: &maintenance::Schedule) -> Result<Vec<Window>, I
     wire.windows.iter().map(window).collect()
 }
 
-/// A machine as it is listed.
+/// Converts a machine id to its message.
 #[must_use]
 pub fn machine_to_wire(machine: &MachineId) -> v1::MachineId {
     v1::MachineId {
@@ -40,7 +40,7 @@ pub fn machine_to_wire(machine: &MachineId) -> v1::MachineId {
     }
 }
 
-/// When a machine is out of service.
+/// Converts an unavailability to its message.
 #[must_use]
 pub fn unavailability_to_wire(unavailability: &Unavailability) -> v1::Unavailability {
     v1::Unavailability {
@@ -49,7 +49,7 @@ pub fn unavailability_to_wire(unavailability: &Unavailability) -> v1::Unavailabi
     }
 }
 
-/// A window with those of its machines that a reader may see; none when that is nothing.
+/// Builds a window from the given machines. Returns `None` if there are none.
 #[must_use]
 pub fn window_to_wire<'a>(
     machines: impl Iterator<Item = &'a MachineId>,

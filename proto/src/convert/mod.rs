@@ -1,10 +1,12 @@
-//! Wire ⇄ domain: the only code that makes domain values of wire messages. Form is checked
-//! here, once; whether an operation makes sense is for `resources::validate` and the state.
+//! Converts between wire messages and domain types. Syntax is validated here, once; the semantics
+//! of an operation are checked by `resources::operation::validate` and the state machine.
 //!
-//! Next: `convert/resource.rs`, `convert/operation.rs`, `convert/attribute.rs`,
-//! `convert/status.rs`, `convert/framework.rs`, `convert/task.rs`, `convert/offer.rs`,
-//! `convert/scheduler.rs`, `convert/shown.rs`, `convert/quota.rs`,
-//! `convert/maintenance.rs`, `convert/agent.rs`.
+//! - `resource`, `operation`, `attribute`: resources, operations and agent attributes
+//! - `framework`, `task`, `status`: frameworks, tasks and their statuses
+//! - `offer`, `scheduler`: offers and the fields of scheduler calls
+//! - `quota`, `maintenance`: quota, weights and maintenance schedules
+//! - `agent`: the master-agent protocol
+//! - `render`: fast serialization of tasks and agents for large responses
 
 pub mod agent;
 pub mod attribute;
@@ -28,122 +30,122 @@ use resources::types::truncate;
 
 use crate::convert::attribute::InvalidAttribute;
 
-/// Why a message has no meaning. Never worth a retry. The texts that Mesos has too are its own.
+/// An invalid message. Retrying cannot help. Errors that Mesos also has use its wording.
 #[derive(Debug, Clone, PartialEq, Error)]
 pub enum InvalidWire {
-    /// A field that this message cannot do without.
+    /// A required field is missing.
     #[error("Expecting '{0}' to be present")]
     Absent(&'static str),
-    /// An agent id that no agent can have.
+    /// The agent id is malformed.
     #[error("No agent found with specified ID")]
     AgentId(#[source] InvalidId),
-    /// An id of the wrong form.
+    /// An id is malformed.
     #[error("invalid '{field}': {source}")]
     Id {
-        /// Where.
+        /// The field name.
         field: &'static str,
-        /// What is wrong with it.
+        /// The parse error.
         source: InvalidId,
     },
-    /// A resource of a list.
+    /// A resource in a list is invalid.
     #[error("invalid '{field}[{index}]': {source}")]
     Element {
-        /// The list.
+        /// The name of the list.
         field: &'static str,
-        /// Its position there.
+        /// The resource's index.
         index: usize,
-        /// What is wrong with it.
+        /// The validation error.
         source: InvalidResource,
     },
-    /// A resource that stands alone.
+    /// A single resource is invalid.
     #[error("invalid '{field}': {source}")]
     Resource {
-        /// Where.
+        /// The field name.
         field: &'static str,
-        /// What is wrong with it.
+        /// The validation error.
         source: InvalidResource,
     },
-    /// An attribute.
+    /// An attribute is invalid.
     #[error("invalid 'attributes[{index}]': {source}")]
     Attribute {
-        /// Its position.
+        /// The attribute's index.
         index: usize,
-        /// What is wrong with it.
+        /// The validation error.
         source: InvalidAttribute,
     },
-    /// An amount that is none, or beyond `Scalar::MAX`.
+    /// An amount is not finite or exceeds `Scalar::MAX`.
     #[error("'{field}' is {}, which is no amount", truncate::number(*value))]
     Amount {
-        /// Where.
+        /// The field name.
         field: &'static str,
-        /// What was found.
+        /// The rejected value.
         value: f64,
     },
-    /// The same, of one kind of several.
+    /// An amount in a map is negative, not finite or too large.
     #[error(
         "'{field}' of '{}' is {}, which is no amount",
         truncate::text(name),
         truncate::number(*value)
     )]
     AmountOf {
-        /// Where.
+        /// The field name.
         field: &'static str,
-        /// Of which kind.
+        /// The resource name.
         name: String,
-        /// What was found.
+        /// The rejected value.
         value: f64,
     },
-    /// A resource that cannot be a guarantee.
+    /// A resource is not valid as a guarantee.
     #[error("invalid 'guarantee[{index}]': {reason}")]
     Guarantee {
-        /// Its position.
+        /// The resource's index.
         index: usize,
-        /// Why not.
+        /// The violated rule.
         reason: &'static str,
     },
-    /// A number that is no weight.
+    /// A weight is invalid.
     #[error("{0}")]
     Weight(#[source] InvalidWeight),
-    /// An operation that has no place here.
+    /// The operation type is not supported here.
     #[error("operation type {kind} is not supported")]
     OperationType {
-        /// Its name.
+        /// The type's name.
         kind: &'static str,
     },
-    /// A peer of another protocol version.
+    /// The peer uses another protocol version.
     #[error("protocol version {found}, this side speaks {}", agent::PROTOCOL_VERSION)]
     ProtocolVersion {
-        /// What the peer speaks.
+        /// The peer's version.
         found: u32,
     },
-    /// A number that names none of an enumeration.
+    /// An enum number is unknown.
     #[error("'{field}' is {found}, which is no value of it")]
     Enumerator {
-        /// Where.
+        /// The field name.
         field: &'static str,
-        /// What was found.
+        /// The unknown number.
         found: i32,
     },
-    /// A name of an update that is no UUID.
+    /// A status UUID does not have 16 bytes.
     #[error("'uuid' has {bytes} bytes, not 16")]
     Uuid {
         /// Its length.
         bytes: usize,
     },
-    /// Bytes that hold no message.
+    /// An embedded message cannot be decoded.
     #[error("'{field}' holds no message: {reason}")]
     Undecodable {
-        /// Where.
+        /// The field name.
         field: &'static str,
-        /// What is wrong.
+        /// The decoding error.
         reason: String,
     },
-    /// A role that is none.
+    /// A role is invalid.
     #[error("invalid '{field}': {source}")]
     Role {
-        /// Where.
+        /// The field name.
         field: &'static str,
-        /// What is wrong with it.
+        /// The parse error.
         source: resources::types::role::InvalidRole,
     },
     /// A digest of the wrong length.
@@ -155,7 +157,7 @@ pub enum InvalidWire {
     /// A port beyond 65535.
     #[error("'port' is {found}, more than 65535")]
     Port {
-        /// What was found.
+        /// The rejected port.
         found: u32,
     },
 }

@@ -1,5 +1,4 @@
-//! Offers and resources as one framework is spoken to: by its capabilities (spec §4.3, §1.4).
-//! Next: `convert/scheduler.rs`.
+//! Builds offers in the resource format that a framework's capabilities call for.
 
 use resources::cluster::capability::FrameworkCapability;
 use resources::cluster::message::AgentInfo;
@@ -16,7 +15,7 @@ use crate::mesos::v1;
 /// Path of an agent's own API, as Mesos names the process.
 const AGENT_PATH: &str = "/slave(1)";
 
-/// How a framework is spoken to.
+/// The resource format that a framework understands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Dialect {
     format: Format,
@@ -24,7 +23,7 @@ pub struct Dialect {
 }
 
 impl Dialect {
-    /// What a framework of these capabilities understands.
+    /// Derives the format from the framework's capabilities.
     #[must_use]
     pub fn of(info: &FrameworkInfo) -> Self {
         let format = match info.has(FrameworkCapability::ReservationRefinement) {
@@ -34,7 +33,8 @@ impl Dialect {
         Self { format, is_multi_role: info.has(FrameworkCapability::MultiRole) }
     }
 
-    /// Resources without an allocation; those that the framework has no words for are left out.
+    /// Converts resources without an allocation role, omitting those that the format cannot
+    /// express.
     pub fn resources<'r>(
         self,
         resources: impl IntoIterator<Item = &'r Resource>,
@@ -45,7 +45,7 @@ impl Dialect {
         resources.into_iter().filter_map(wire).collect()
     }
 
-    /// Resources that are allocated to this role.
+    /// Converts resources as allocated to `role`.
     pub fn allocated<'r>(
         self,
         resources: impl IntoIterator<Item = &'r Resource>,
@@ -63,7 +63,7 @@ impl Dialect {
         self.is_multi_role.then_some(info)
     }
 
-    /// An offer.
+    /// Builds an offer.
     #[must_use]
     pub fn offer(self, parts: &Parts<'_>) -> v1::Offer {
         let Parts { offer_id, framework_id, role, agent_id, agent, resources, executor_ids } =
@@ -85,33 +85,33 @@ impl Dialect {
     }
 }
 
-/// What an offer is made of.
+/// The contents of an offer.
 #[derive(Debug, Clone)]
 pub struct Parts<'a> {
-    /// Its name.
+    /// The offer's id.
     pub offer_id: &'a OfferId,
-    /// To whom.
+    /// The receiving framework.
     pub framework_id: &'a FrameworkId,
-    /// In which role.
+    /// The allocation role.
     pub role: &'a Role,
-    /// Of which agent.
+    /// The agent's id.
     pub agent_id: &'a AgentId,
-    /// What that says of itself.
+    /// The agent's info.
     pub agent: &'a AgentInfo,
-    /// What.
+    /// The offered resources.
     pub resources: Vec<&'a Resource>,
-    /// The framework's executors there.
+    /// The framework's executors on the agent.
     pub executor_ids: &'a [ExecutorId],
 }
 
-/// Where the agent's own API is.
+/// Returns the URL of the agent's API.
 #[must_use]
 pub fn url(agent: &AgentInfo) -> v1::Url {
     v1::Url {
         scheme: "http".to_owned(),
         address: v1::Address {
             hostname: Some(agent.hostname.clone()),
-            // Clients tell their tasks this and nothing else. Whoever uses a name looks it up.
+            // Clients pass only `ip` to their tasks, so it is set even if the host is a name.
             ip: Some(agent.host.trim_matches(['[', ']']).to_owned()),
             port: i32::from(agent.port),
         },

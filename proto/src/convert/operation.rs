@@ -1,5 +1,4 @@
-//! Operations ⇄ `Offer.Operation`, and the operator's calls of the master as operations.
-//! Next: `convert/agent.rs`.
+//! Converts operations to and from `Offer.Operation`, and operator calls to operations.
 
 use resources::format::wire::Format;
 use resources::operation::Operation;
@@ -17,11 +16,11 @@ use crate::mesos::v1::offer::operation::{
 };
 use crate::mesos::v1::value;
 
-/// An operation on resources. Its id is left to [`id_from_wire`].
+/// Converts a resource operation. [`id_from_wire`] reads its id.
 ///
 /// # Errors
-/// When it has no type, is a launch or belongs to resource providers, lacks the field of its
-/// type, or a resource breaks a rule of spec §1.5.
+/// Fails if the type or its field is missing, the operation is a launch or needs a resource
+/// provider, or a resource is invalid.
 pub fn from_wire(wire: offer::Operation) -> Result<Operation, InvalidWire> {
     let kind = wire.r#type.and_then(|kind| Type::try_from(kind).ok());
     match kind {
@@ -47,17 +46,16 @@ pub fn from_wire(wire: offer::Operation) -> Result<Operation, InvalidWire> {
     }
 }
 
-/// The id that a framework gave the operation, if any.
+/// Returns the id that the framework gave the operation, if any.
 ///
 /// # Errors
-/// When it has not the form of an id.
+/// Fails if the id is malformed.
 pub fn id_from_wire(wire: &offer::Operation) -> Result<Option<OperationId>, InvalidWire> {
     let id = wire.id.as_ref().map(|id| OperationId::parse(id.value.as_str()));
     id.transpose().map_err(|source| InvalidWire::Id { field: "id", source })
 }
 
-/// The operation as the wire carries it. `id` is what a framework gave it, or that of an order
-/// to an agent.
+/// Converts an operation to its message. `id` is the framework's id for it, or that of an order.
 #[must_use]
 pub fn to_wire(
     operation: &Operation,
@@ -97,7 +95,7 @@ pub fn to_wire(
             wire.shrink_volume = Some(Box::new(ShrinkVolume { volume: one(volume), subtract }));
             Type::ShrinkVolume
         }
-        // Tasks travel beside it, as their framework gave them.
+        // The tasks are sent in a separate field.
         Operation::Launch(launch) if launch.is_group => Type::LaunchGroup,
         Operation::Launch(_) => Type::Launch,
     };
@@ -105,11 +103,10 @@ pub fn to_wire(
     wire
 }
 
-/// What an operator's call does to which agent; none for calls that are no operation.
+/// Converts an operator call to its agent and operation. Returns `None` for other call types.
 ///
 /// # Errors
-/// When the field of the call's type or the agent is missing, or a resource breaks a rule of
-/// spec §1.5.
+/// Fails if the call's field or agent id is missing, or a resource is invalid.
 pub fn from_call(call: Call) -> Result<Option<(AgentId, Operation)>, InvalidWire> {
     let kind = call.r#type.and_then(|kind| call::Type::try_from(kind).ok());
     let converted = match kind {
@@ -137,7 +134,7 @@ pub fn from_call(call: Call) -> Result<Option<(AgentId, Operation)>, InvalidWire
 /// RESERVE_RESOURCES.
 ///
 /// # Errors
-/// As [`from_call`]; so for the five below.
+/// As [`from_call`].
 pub fn from_reserve(call: call::ReserveResources) -> Result<(AgentId, Operation), InvalidWire> {
     Ok((agent_id(&call.agent_id)?, reserve(call.resources, call.source)?))
 }

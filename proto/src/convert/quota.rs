@@ -1,5 +1,4 @@
-//! Quota and weights of roles, in both of Mesos' forms (spec §1.9.4, §5.5). Whether a role may
-//! have them is for the domain. Next: `convert/maintenance.rs`.
+//! Converts role weights, and quotas in both of Mesos' formats.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +15,10 @@ use crate::mesos::v1;
 use crate::mesos::v1::quota as wire;
 use crate::mesos::v1::value;
 
-/// A quota in the form of UPDATE_QUOTA.
+/// Converts a quota of UPDATE_QUOTA.
 ///
 /// # Errors
-/// When the role is none, or an amount.
+/// Fails if the role or an amount is invalid.
 pub fn config_from_wire(config: &wire::QuotaConfig) -> Result<QuotaConfig, InvalidWire> {
     let guarantees = amounts("guarantees", &config.guarantees)?.into();
     let limits = Limits(amounts("limits", &config.limits)?);
@@ -27,10 +26,10 @@ pub fn config_from_wire(config: &wire::QuotaConfig) -> Result<QuotaConfig, Inval
     Ok(QuotaConfig { role, quota: Quota { guarantees, limits } })
 }
 
-/// A quota in the form of SET_QUOTA: what is guaranteed is the limit, too.
+/// Converts a quota of SET_QUOTA, where the guarantee is also the limit.
 ///
 /// # Errors
-/// When the role is missing or none, or a resource cannot be a guarantee.
+/// Fails if the role is missing or invalid, or a resource is not valid as a guarantee.
 pub fn request_from_wire(request: wire::QuotaRequest) -> Result<QuotaConfig, InvalidWire> {
     let role = role("role", request.role.as_deref().ok_or(InvalidWire::Absent("role"))?)?;
     if request.guarantee.is_empty() {
@@ -74,7 +73,7 @@ fn amounts(
 ) -> Result<BTreeMap<String, Scalar>, InvalidWire> {
     let amount = |(name, scalar): (&String, &value::Scalar)| {
         let value = scalar.value;
-        // What rounds to nothing from below is less than nothing all the same.
+        // Reject negative values even if they round to zero.
         match Scalar::from_f64(value).filter(|_| value >= 0.0) {
             Some(amount) => Ok((name.clone(), amount)),
             None => Err(InvalidWire::AmountOf { field, name: name.clone(), value }),
@@ -83,7 +82,7 @@ fn amounts(
     wire.iter().map(amount).collect()
 }
 
-/// All quotas, each in both forms.
+/// Builds the quota status, which lists each quota in both formats.
 #[must_use]
 pub fn status<'a>(quotas: impl Iterator<Item = (&'a Role, &'a Quota)>) -> wire::QuotaStatus {
     let mut status = wire::QuotaStatus::default();
@@ -116,10 +115,10 @@ fn as_resource((name, amount): (&str, Scalar)) -> v1::Resource {
     }
 }
 
-/// Weights by role; of a role that stands there twice the last one counts.
+/// Converts weights. The last entry for a role wins.
 ///
 /// # Errors
-/// When a role is missing or none, or a weight is none.
+/// Fails if a role is missing or invalid, or a weight is invalid.
 pub fn weights_from_wire(infos: &[v1::WeightInfo]) -> Result<BTreeMap<Role, Weight>, InvalidWire> {
     let weight = |info: &v1::WeightInfo| {
         let name = info.role.as_deref().ok_or(InvalidWire::Absent("role"))?;
@@ -129,7 +128,7 @@ pub fn weights_from_wire(infos: &[v1::WeightInfo]) -> Result<BTreeMap<Role, Weig
     infos.iter().map(weight).collect()
 }
 
-/// Weights as they are listed.
+/// Converts weights to their messages.
 #[must_use]
 pub fn weights_to_wire<'a>(
     weights: impl Iterator<Item = (&'a Role, &'a Weight)>,

@@ -1,5 +1,5 @@
-//! `Resource` ⇄ `ResourceForm` ⇄ the domain's resource, in the three formats of reservations
-//! (spec §1.4). Next: `convert/operation.rs`.
+//! Converts resources to and from `mesos.v1.Resource` by way of `ResourceForm`, in all three
+//! reservation formats.
 
 use resources::format::wire::{
     AllocationForm, DiskForm, Format, IdForm, LabelForm, LabelsForm, PersistenceForm, Presence,
@@ -18,18 +18,18 @@ use crate::mesos::v1::resource::{
 use crate::mesos::v1::value::{self, Scalar, Set};
 use crate::mesos::v1::volume;
 
-/// A resource in any of the three formats.
+/// Converts a resource in any format.
 ///
 /// # Errors
-/// When it breaks a rule of spec §1.5.
+/// Fails if the resource is invalid.
 pub fn from_wire(wire: v1::Resource) -> Result<Resource, InvalidResource> {
     Resource::try_from(to_form(wire))
 }
 
-/// Resources in any of the three formats. `field` is where they stand, for the error.
+/// Converts a list of resources. `field` names the list in errors.
 ///
 /// # Errors
-/// Names the first one that breaks a rule of spec §1.5.
+/// Reports the first invalid resource and its index.
 pub fn list_from_wire(
     field: &'static str,
     wire: Vec<v1::Resource>,
@@ -40,28 +40,27 @@ pub fn list_from_wire(
     wire.into_iter().enumerate().map(convert).collect()
 }
 
-/// The resource in the given format. A refined stack has no pre-refinement format: it comes out
-/// as POST, and whoever serves clients without RESERVATION_REFINEMENT leaves such resources out
-/// (see [`try_to_wire`]).
+/// Converts a resource to `format`, falling back to `Post` for a refined reservation in `Pre`. Use
+/// [`try_to_wire`] to omit such resources for clients without RESERVATION_REFINEMENT.
 ///
 /// # Panics
-/// Never: POST has room for every stack.
+/// Never: `Post` can express every stack.
 #[must_use]
 pub fn to_wire(resource: &Resource, format: Format) -> v1::Resource {
     try_to_wire(resource, format)
         .or_else(|_| try_to_wire(resource, Format::Post))
-        .expect("POST has room for every stack")
+        .expect("the post-refinement format can express every stack")
 }
 
-/// The resource in the given format.
+/// Converts a resource to `format`.
 ///
 /// # Errors
-/// When `format` is PRE and the reservation is refined.
+/// Fails if `format` is `Pre` and the reservation is refined.
 pub fn try_to_wire(resource: &Resource, format: Format) -> Result<v1::Resource, Refined> {
     resource.to_form(format).map(from_form)
 }
 
-/// The resources in the given format, each as [`to_wire`] makes it.
+/// Converts each resource with [`to_wire`].
 pub fn list_to_wire<'r>(
     resources: impl IntoIterator<Item = &'r Resource>,
     format: Format,
@@ -69,8 +68,7 @@ pub fn list_to_wire<'r>(
     resources.into_iter().map(|resource| to_wire(resource, format)).collect()
 }
 
-/// The unchecked shape of the resource. Enumerators become their names; numbers without a name
-/// count as unset.
+/// Converts the message to an unvalidated form. Unknown enum numbers count as unset.
 #[must_use]
 pub fn to_form(wire: v1::Resource) -> ResourceForm {
     ResourceForm {
@@ -136,7 +134,7 @@ fn disk_to_form(disk: DiskInfo) -> DiskForm {
     }
 }
 
-/// Forms that come from domain resources have every required field, and only known names.
+/// Converts a form built from a domain resource, which has all required fields and valid enums.
 fn from_form(form: ResourceForm) -> v1::Resource {
     v1::Resource {
         name: form.name.unwrap_or_default(),

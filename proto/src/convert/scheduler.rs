@@ -1,5 +1,4 @@
-//! Parts of a scheduler's calls as plain values (spec §4.4, §4.5). The calls themselves are put
-//! together where they are answered. Next: `convert/agent.rs`.
+//! Converts individual fields of scheduler calls. The master assembles the calls.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,13 +10,12 @@ use crate::convert::InvalidWire;
 use crate::mesos::v1;
 use crate::mesos::v1::scheduler::Call;
 
-/// How long resources are refused when nothing valid is said.
+/// Default duration of a decline filter.
 const REFUSE_DEFAULT: Duration = Duration::from_secs(5);
-/// How long they are refused at most.
+/// Maximum duration of a decline filter.
 const REFUSE_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// How long offered resources are not wanted again. Nothing, a negative time and what is no
-/// number stand for the default.
+/// Returns the duration of a decline filter. A missing, negative or NaN value gives the default.
 #[must_use]
 pub fn refuse(filters: Option<&v1::Filters>) -> Duration {
     let Some(seconds) = filters.and_then(|filters| filters.refuse_seconds) else {
@@ -29,42 +27,42 @@ pub fn refuse(filters: Option<&v1::Filters>) -> Duration {
     Duration::try_from_secs_f64(seconds).map_or(REFUSE_MAX, |refuse| refuse.min(REFUSE_MAX))
 }
 
-/// How long a task may take to end by itself. A negative time is none at all.
+/// Returns the grace period of a kill policy. A negative value becomes zero.
 #[must_use]
 pub fn grace(policy: Option<&v1::KillPolicy>) -> Option<Duration> {
     let grace = policy?.grace_period.as_ref()?;
     Some(Duration::from_nanos(u64::try_from(grace.nanoseconds).unwrap_or_default()))
 }
 
-/// The roles of REVIVE or SUPPRESS; none when one of them is no role, which makes the whole
-/// call one that is ignored.
+/// Parses the roles of REVIVE or SUPPRESS. Returns `None` if one is invalid; the call is then
+/// ignored.
 #[must_use]
 pub fn roles(texts: &[String]) -> Option<BTreeSet<Role>> {
     texts.iter().map(|text| Role::parse(text.as_str()).ok()).collect()
 }
 
-/// The offers of a call. A name that no offer can have is one that none has.
+/// Parses offer ids. A malformed id becomes a placeholder that matches no offer.
 #[must_use]
 pub fn offer_ids(wire: &[v1::OfferId]) -> Vec<OfferId> {
-    let nobody = || OfferId::parse("no offer").expect("a constant of the form of an id");
+    let nobody = || OfferId::parse("no offer").expect("the constant is a valid id");
     wire.iter().map(|id| OfferId::parse(id.value.as_str()).unwrap_or_else(|_| nobody())).collect()
 }
 
-/// The framework that a call says it is of; none when it says nothing or what no id can be.
+/// Returns the call's framework id, or `None` if it is missing or malformed.
 #[must_use]
 pub fn framework_id(call: &Call) -> Option<FrameworkId> {
     FrameworkId::parse(call.framework_id.as_ref()?.value.as_str()).ok()
 }
 
-/// An agent.
+/// Parses an agent id.
 ///
 /// # Errors
-/// When it has not the form of an id.
+/// Fails if it is malformed.
 pub fn agent_id(wire: &v1::AgentId) -> Result<AgentId, InvalidWire> {
     AgentId::parse(wire.value.as_str()).map_err(InvalidWire::AgentId)
 }
 
-/// An agent that need not be named.
+/// Parses an optional agent id.
 ///
 /// # Errors
 /// As [`agent_id`].
@@ -72,28 +70,28 @@ pub fn optional_agent_id(wire: Option<&v1::AgentId>) -> Result<Option<AgentId>, 
     wire.map(agent_id).transpose()
 }
 
-/// A task.
+/// Parses a task id.
 ///
 /// # Errors
-/// When it has not the form of an id.
+/// Fails if it is malformed.
 pub fn task_id(wire: &v1::TaskId) -> Result<TaskId, InvalidWire> {
     let id = TaskId::parse(wire.value.as_str());
     id.map_err(|source| InvalidWire::Id { field: "task_id", source })
 }
 
-/// An executor.
+/// Parses an executor id.
 ///
 /// # Errors
-/// When it has not the form of an id.
+/// Fails if it is malformed.
 pub fn executor_id(wire: &v1::ExecutorId) -> Result<ExecutorId, InvalidWire> {
     let id = ExecutorId::parse(wire.value.as_str());
     id.map_err(|source| InvalidWire::Id { field: "executor_id", source })
 }
 
-/// A framework's own name for an operation.
+/// Parses a framework's operation id.
 ///
 /// # Errors
-/// When it has not the form of an id.
+/// Fails if it is malformed.
 pub fn operation_id(wire: &v1::OperationId) -> Result<OperationId, InvalidWire> {
     let id = OperationId::parse(wire.value.as_str());
     id.map_err(|source| InvalidWire::Id { field: "operation_id", source })

@@ -1,5 +1,5 @@
-//! `TaskStatus` ⇄ the domain's status of a task. What no part of the product looks at stays in
-//! the message as it came. Next: `convert/agent.rs`.
+//! Converts task statuses to and from `mesos.v1.TaskStatus`. Fields that Holdfast does not use stay
+//! encoded.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use resources::types::time::Timestamp;
 use crate::convert::InvalidWire;
 use crate::mesos::v1;
 
-/// A status, as an agent or an executor says it.
+/// Converts a status from an agent or executor.
 ///
 /// # Errors
-/// When its id, state, source, reason or uuid has no meaning.
+/// Fails if an id, the state, the source or the UUID is invalid.
 pub fn from_wire(wire: v1::TaskStatus) -> Result<TaskStatus, InvalidWire> {
     let task_id = id("task_id", TaskId::parse(wire.task_id.value.as_str()))?;
     let state = state_from_wire("state", wire.state)?;
@@ -30,7 +30,7 @@ pub fn from_wire(wire: v1::TaskStatus) -> Result<TaskStatus, InvalidWire> {
         agent_id: agent_id.transpose().map_err(InvalidWire::AgentId)?,
         executor_id: id("executor_id", executor_id.transpose())?,
         source,
-        // A reason that is newer than this program is left out.
+        // Drop reasons that this version does not know.
         reason: wire.reason.and_then(StatusReason::of_number),
         message: wire.message.clone(),
         uuid: wire.uuid.as_deref().map(uuid_from_wire).transpose()?,
@@ -45,7 +45,7 @@ pub fn from_wire(wire: v1::TaskStatus) -> Result<TaskStatus, InvalidWire> {
     })
 }
 
-/// The status for a framework, an agent, or a reader.
+/// Converts a status to its message.
 #[must_use]
 pub fn to_wire(status: &TaskStatus) -> v1::TaskStatus {
     let rest = v1::TaskStatus::decode(status.wire.as_bytes()).unwrap_or_default();
@@ -67,18 +67,18 @@ pub fn to_wire(status: &TaskStatus) -> v1::TaskStatus {
     }
 }
 
-/// A state by its number.
+/// Converts a task state number.
 ///
 /// # Errors
-/// When the number names none.
+/// Fails if the number is unknown.
 pub fn state_from_wire(field: &'static str, found: i32) -> Result<TaskState, InvalidWire> {
     TaskState::of_number(found).ok_or(InvalidWire::Enumerator { field, found })
 }
 
-/// The name of an update.
+/// Converts the UUID of a status update.
 ///
 /// # Errors
-/// When it has not 16 bytes.
+/// Fails unless it has 16 bytes.
 pub fn uuid_from_wire(bytes: &[u8]) -> Result<UpdateId, InvalidWire> {
     let uuid = <[u8; 16]>::try_from(bytes);
     uuid.map(UpdateId).map_err(|_| InvalidWire::Uuid { bytes: bytes.len() })
@@ -93,12 +93,12 @@ pub(super) fn time_info(at: Timestamp) -> v1::TimeInfo {
     v1::TimeInfo { nanoseconds: i64::try_from(at.as_nanos()).unwrap_or(i64::MAX) }
 }
 
-/// Seconds since 1970 as a time; what is none is the beginning.
+/// Converts seconds since the Unix epoch. An invalid value becomes the epoch.
 fn time_from_seconds(seconds: f64) -> Timestamp {
     Timestamp::default() + Duration::try_from_secs_f64(seconds).unwrap_or_default()
 }
 
-/// What the domain has no field for.
+/// Encodes the fields that the domain type lacks.
 fn rest_of(wire: v1::TaskStatus) -> Opaque {
     let rest = v1::TaskStatus {
         labels: wire.labels,

@@ -1,6 +1,5 @@
-//! Writes JSON as the wire form of a message, by the rules of spec §1.10 (which are those of
-//! stout's `protobuf.hpp`). Notes on the way whether required fields are there; which of them are
-//! not is found out on the result, in `json/required.rs`.
+//! Transcodes JSON to protobuf bytes, following Mesos' `stout/protobuf.hpp`. It tracks whether all
+//! required fields are present; `required.rs` names the missing ones.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -28,10 +27,10 @@ pub(super) struct Written {
     pub(super) is_complete: bool,
 }
 
-/// The wire form of a JSON object, in a buffer that starts with `capacity` bytes.
+/// Transcodes a JSON object into a buffer with the given initial capacity.
 ///
 /// # Errors
-/// When it is no JSON object, or a member breaks a rule.
+/// Fails if the value is not an object or a member is invalid.
 pub(super) fn to_wire(
     tables: &Tables,
     index: MessageIndex,
@@ -73,7 +72,7 @@ impl Decoder<'_> {
                         found |= MessageTable::bit(at);
                     }
                 }
-                Some(_) | None => {} // null is unset; unknown members are nobody's business
+                Some(_) | None => {} // null is unset; unknown members are ignored
             }
         }
         if table.required.is_none_or(|required| found & required != required) {
@@ -94,7 +93,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// One of the values of a list, or some of the entries of a map.
+    /// Writes one element of a list, or the entries of a map.
     fn item(self, field: &Field, value: &Node<'_>, out: &mut Vec<u8>) -> Result<(), JsonError> {
         match (field.shape, field.kind, value) {
             (Shape::Map, FieldKind::Message(index), Node::Object(entries)) => entries
@@ -104,8 +103,8 @@ impl Decoder<'_> {
         }
     }
 
-    /// A map with a null in it is refused: taken for unset, `{"cpus":null}` would be a limit of
-    /// nothing, or none at all.
+    /// Writes a map entry. A null value is rejected: `{"cpus":null}` could mean a limit of zero or
+    /// no limit.
     fn entry(
         self,
         field: &Field,
@@ -143,7 +142,7 @@ impl Decoder<'_> {
                 match self.tables.enumeration(index).number(name) {
                     Some(value) => put_varint(number, i64::from(value).cast_unsigned(), out),
                     None if field.is_required => return Err(unknown_enum(field, name)),
-                    None => {} // a name of a newer version: as if unset
+                    None => {} // unknown names count as unset
                 }
             }
             (FieldKind::Message(index), Node::Object(members)) => {
@@ -222,7 +221,7 @@ fn unsigned(field: &Field, value: &Node<'_>) -> Result<u64, JsonError> {
     }
 }
 
-/// `5051.0` is an integer; `5051.5`, which Mesos cuts, is none.
+/// Accepts `5051.0` as an integer, but not `5051.5`, which Mesos would truncate.
 #[expect(clippy::cast_possible_truncation, reason = "only whole doubles below 2^64 are cast")]
 fn whole(number: &Number) -> Option<i128> {
     const TWO_TO_THE_64TH: f64 = 18_446_744_073_709_551_616.0;
@@ -230,7 +229,7 @@ fn whole(number: &Number) -> Option<i128> {
     (double.fract() == 0.0 && double.abs() < TWO_TO_THE_64TH).then_some(double as i128)
 }
 
-/// The number itself, or the one that a text holds.
+/// Reads a number, which may be quoted.
 fn number(field: &Field, value: &Node<'_>) -> Result<Number, JsonError> {
     match value {
         Node::Number(number) => Ok(number.clone()),

@@ -1,4 +1,4 @@
-//! Prints the wire form of a message as JSON. Next: `json/scalar.rs`.
+//! Transcodes protobuf bytes to JSON.
 
 use crate::fields::{Fields, Raw};
 use crate::json::scalar::{self, double, plain, quoted};
@@ -6,12 +6,12 @@ use crate::json::tables::{Field, FieldKind, MessageIndex, Shape, Tables};
 
 const WRITTEN_BY_PROST: &str = "prost wrote the bytes";
 
-/// What becomes of empty arrays.
+/// The handling of empty arrays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EmptyArrays {
-    /// None is printed.
+    /// Omit all of them.
     Omit,
-    /// Those that answers of Mesos always have are printed.
+    /// Print those that Mesos always includes in responses.
     PrintMarked,
 }
 
@@ -21,7 +21,7 @@ pub(super) struct Encoder<'t> {
 }
 
 impl Encoder<'_> {
-    /// Prints the message in `wire`, which is as prost writes it: its fields by their numbers.
+    /// Prints an encoded message. Its fields must be in number order, as prost writes them.
     pub(super) fn message(&self, index: MessageIndex, wire: &[u8], out: &mut Vec<u8>) {
         let mut values = Values::of(wire);
         let mut object = Joined::open(b'{', out);
@@ -35,7 +35,7 @@ impl Encoder<'_> {
         object.close(b'}');
     }
 
-    /// The field that stands next.
+    /// Prints the next field.
     fn field(&self, field: &Field, values: &mut Values<'_>, object: &mut Joined<'_>) {
         match field.shape {
             Shape::One => match values.take(field).filter(|raw| self.is_printable(field, *raw)) {
@@ -61,8 +61,8 @@ impl Encoder<'_> {
         }
     }
 
-    /// An unset field: its default is printed when explicit. Required ones are unset only in map
-    /// values that prost left out for being all zero, so their zero is printed.
+    /// Prints the explicit default of an unset field. A required field is unset only in an all-zero
+    /// map value that prost omitted, so it is printed as zero.
     #[inline(always)]
     fn absent(&self, field: &Field, object: &mut Joined<'_>) {
         if let Some(default) = field.default {
@@ -74,7 +74,7 @@ impl Encoder<'_> {
         }
     }
 
-    /// Map keys are texts in all messages in scope.
+    /// Prints a map entry. All supported maps have string keys.
     fn entry(&self, kind: FieldKind, entry: Raw<'_>, map: &mut Joined<'_>) {
         let (FieldKind::Message(index), Raw::Delimited(wire)) = (kind, entry) else {
             unreachable!("{WRITTEN_BY_PROST}");
@@ -96,7 +96,7 @@ impl Encoder<'_> {
         self.value(value_field.kind, value, out);
     }
 
-    /// Enum numbers without a name are taken for unset, as C++ clients take them.
+    /// Unknown enum numbers count as unset, as in C++ protobuf.
     fn is_printable(&self, field: &Field, raw: Raw<'_>) -> bool {
         match (field.kind, raw) {
             (FieldKind::Enum(index), Raw::Varint(bits)) => {
@@ -127,7 +127,7 @@ impl Encoder<'_> {
     }
 }
 
-/// The fields of a message, of which the next one is in sight.
+/// The fields of a message, with one field of lookahead.
 struct Values<'w> {
     number: u32,
     raw: Raw<'w>,
@@ -144,7 +144,7 @@ impl<'w> Values<'w> {
         values
     }
 
-    /// The next value, if it is one of this field.
+    /// Returns the next value if it belongs to `field`.
     fn take(&mut self, field: &Field) -> Option<Raw<'w>> {
         let raw = (self.number == field.number).then_some(self.raw)?;
         self.advance();
@@ -160,7 +160,7 @@ impl<'w> Values<'w> {
     }
 }
 
-/// An array or object under way: puts the commas.
+/// An open array or object, which inserts commas between elements.
 struct Joined<'o> {
     out: &'o mut Vec<u8>,
     is_empty: bool,
@@ -172,7 +172,7 @@ impl<'o> Joined<'o> {
         Self { out, is_empty: true }
     }
 
-    /// Where the next element goes.
+    /// Starts the next element and returns the output.
     fn next(&mut self) -> &mut Vec<u8> {
         if !self.is_empty {
             self.out.push(b',');
@@ -181,7 +181,7 @@ impl<'o> Joined<'o> {
         self.out
     }
 
-    /// Where the value of a field goes, after its key.
+    /// Writes a field's key and returns the output.
     fn member(&mut self, field: &Field) -> &mut Vec<u8> {
         self.next().extend_from_slice(field.key.as_bytes());
         self.out

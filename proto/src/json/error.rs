@@ -1,5 +1,4 @@
-//! Why a body is no message. The texts are those of Mesos, on which clients match, so they do
-//! not follow our own style of messages. Next: `json/decode.rs`.
+//! Errors in decoding a request body. They keep Mesos' wording, because clients match on it.
 
 use prost::DecodeError;
 use thiserror::Error;
@@ -7,13 +6,13 @@ use thiserror::Error;
 use crate::json::DEPTH_MAX;
 use crate::limits::LimitExceeded;
 
-/// Why a JSON body is no message.
+/// An invalid JSON body.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum JsonError {
-    /// No JSON at all.
+    /// The body is not valid JSON.
     #[error("Failed to parse body into JSON: {0}")]
     Syntax(String),
-    /// JSON, but no object.
+    /// The body is not a JSON object.
     #[error("Expecting a JSON object")]
     NotObject,
     /// A value of the wrong type.
@@ -21,61 +20,61 @@ pub enum JsonError {
     WrongType {
         /// The JSON type found.
         found: &'static str,
-        /// Where.
+        /// The field name.
         field: String,
     },
-    /// A text that holds no number or boolean.
+    /// A string cannot be parsed as a number or boolean.
     #[error("Failed to parse '{text}' as a JSON {expected} for field '{field}'")]
     NotParsed {
-        /// What was found.
+        /// The rejected string.
         text: String,
         /// `number` or `boolean`.
         expected: &'static str,
-        /// Where.
+        /// The field name.
         field: String,
     },
     /// A number that the field cannot hold. Mesos truncates it instead.
     #[error("Number {number} is out of range for field '{field}'")]
     OutOfRange {
-        /// What was found.
+        /// The rejected number.
         number: String,
-        /// Where.
+        /// The field name.
         field: String,
     },
-    /// A text that is no base64.
+    /// A string is not valid base64.
     #[error("Failed to base64 decode bytes field '{field}': {reason}")]
     Base64 {
-        /// Where.
+        /// The field name.
         field: String,
-        /// What is wrong with it.
+        /// The decoding error.
         reason: String,
     },
     /// An unknown name in a required enum field.
     #[error("Failed to find enum for '{name}' of field '{field}'")]
     UnknownEnum {
-        /// What was found.
+        /// The unknown name.
         name: String,
-        /// Where.
+        /// The field name.
         field: String,
     },
-    /// Messages within messages beyond [`DEPTH_MAX`].
+    /// Messages are nested deeper than [`DEPTH_MAX`].
     #[error("Messages are nested deeper than {DEPTH_MAX} levels at field '{field}'")]
     TooDeep {
-        /// Where.
+        /// The field name.
         field: String,
     },
     /// Required fields that are not set.
     #[error("Missing required fields: {}", .0.join(", "))]
     Missing(Vec<String>),
-    /// More than one request may contain.
+    /// The request exceeds a limit.
     #[error(transparent)]
     Limit(#[from] LimitExceeded),
 }
 
-/// Why a binary body is no message.
+/// An invalid protobuf body.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum BinaryError {
-    /// Not the wire form of the message.
+    /// The bytes cannot be decoded.
     #[error("Failed to parse body into a protobuf object: {0}")]
     Malformed(#[from] DecodeError),
     /// Required fields that are not set.
@@ -84,7 +83,7 @@ pub enum BinaryError {
         .0.join(", ")
     )]
     Missing(Vec<String>),
-    /// More than one request may contain.
+    /// The request exceeds a limit.
     #[error(transparent)]
     Limit(#[from] LimitExceeded),
 }

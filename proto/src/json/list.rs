@@ -15,7 +15,7 @@ pub struct ElementDecoder {
 }
 
 impl ElementDecoder {
-    /// For a body of `bytes` bytes.
+    /// Creates a decoder for a body of `bytes` bytes.
     #[must_use]
     pub const fn new(bytes: usize) -> Self {
         Self { meter: Meter::new(bytes) }

@@ -1,11 +1,13 @@
-//! JSON ⇄ protobuf with the rules of Mesos (spec §1.10), and binary decoding that keeps proto2's
-//! `required`. Driven by descriptors: no message is named here but the few whose empty arrays
-//! are printed. Must not know domain values. Next: `json/tables.rs`, `json/node.rs`,
-//! `json/decode.rs`.
+//! Mesos' JSON mapping of protobuf, and binary decoding that enforces proto2's `required`. Both
+//! directions go through the protobuf encoding, driven by generated tables. Doubles are printed in
+//! their shortest form, such as `1.0` or `1e+30`.
 //!
-//! Both directions go over the wire form: prost's types are written to bytes, which are printed
-//! as JSON, and JSON is written to bytes, which prost reads. Doubles print shortest, always as
-//! `1.0` or `1e+30`; all other rules are those of the spec.
+//! - `tables.rs`: the generated descriptions of all messages
+//! - `node.rs`, `decode.rs`: parse JSON and transcode it to protobuf
+//! - `encode.rs`, `scalar.rs`: transcode protobuf to JSON
+//! - `required.rs`: finds missing required fields
+//! - `list.rs`: bodies with several messages
+//! - `error.rs`: the errors, in Mesos' wording
 
 mod decode;
 mod encode;
@@ -28,7 +30,7 @@ use crate::json::encode::{EmptyArrays, Encoder};
 use crate::json::tables::{MessageIndex, TABLES};
 use crate::limits;
 
-/// How deep messages may be nested in a JSON body.
+/// Maximum nesting depth of messages in a JSON body.
 pub const DEPTH_MAX: usize = 64;
 
 /// Prints a message of a Mesos package as compact JSON.
@@ -37,8 +39,7 @@ pub fn encode<M: Message + Name>(message: &M) -> Vec<u8> {
     print(message, EmptyArrays::Omit)
 }
 
-/// Prints the answer to a GET call of master or agent: as [`encode`], but the arrays at the top
-/// of its parts stand there even when empty (`"agents":[]`), in GET_STATE one level deeper too.
+/// Like [`encode`], but keeps the empty arrays that Mesos prints in GET responses (`"agents":[]`).
 #[must_use]
 pub fn encode_response<M: Message + Name>(response: &M) -> Vec<u8> {
     print(response, EmptyArrays::PrintMarked)
@@ -52,11 +53,11 @@ fn print<M: Message + Name>(message: &M, arrays: EmptyArrays) -> Vec<u8> {
     out
 }
 
-/// Reads a JSON object as a message of a Mesos package.
+/// Decodes a JSON object as a message.
 ///
 /// # Errors
-/// When it is no JSON, breaks a rule of spec §1.10, lacks a required field at any depth, or
-/// exceeds one of the [`limits`].
+/// Fails on invalid JSON, a value of the wrong type, a missing required field at any depth, or an
+/// exceeded limit (see [`limits`]).
 pub fn decode<M: Message + Name + Default>(json: &[u8]) -> Result<M, JsonError> {
     let index = TABLES.index_of::<M>();
     let written = decode::to_wire(&TABLES, index, &parse(json)?, json.len())?;
@@ -78,12 +79,12 @@ fn build<M: Message + Default>(index: MessageIndex, written: Written) -> Result<
     Ok(M::decode(Bytes::from(wire)).expect("this codec wrote the bytes"))
 }
 
-/// Reads the binary form of a message of a Mesos package. prost alone would take absent required
-/// fields for zero.
+/// Decodes a binary message and checks its required fields, which prost alone would default to
+/// zero.
 ///
 /// # Errors
-/// When the bytes are no such message, or it lacks a required field at any depth, or exceeds one
-/// of the [`limits`].
+/// Fails on malformed bytes, a missing required field at any depth, or an exceeded limit (see
+/// [`limits`]).
 pub fn decode_binary<M: Message + Name + Default>(wire: &[u8]) -> Result<M, BinaryError> {
     let index = TABLES.index_of::<M>();
     limits::check(index, wire, wire.len())?;

@@ -1,6 +1,5 @@
-//! A JSON value that borrows from its text: the shape of `serde_json::Value` without its tree of
-//! owned strings, which costs more than all that is done with it. Must not know messages.
-//! Next: `json/decode.rs`.
+//! A JSON value that borrows from its input. Building the owned strings of a `serde_json::Value`
+//! would cost more than the rest of decoding.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -20,7 +19,7 @@ pub enum Node<'a> {
     Number(Number),
     String(Cow<'a, str>),
     Array(Vec<Node<'a>>),
-    /// Members sorted by name, each name once: of two, the later one is kept.
+    /// Members sorted by name. The last of duplicate names wins.
     Object(Vec<(Cow<'a, str>, Node<'a>)>),
 }
 
@@ -127,7 +126,7 @@ impl<'de> Visitor<'de> for NodeVisitor {
             entry.map(|entry| entry.map(|(Key(name), value)| (name, value)))
         })?;
         if !members.is_sorted_by(|(one, _), (next, _)| one < next) {
-            // Stable and from behind, so that the later of two comes first and stays.
+            // Reverse before the stable sort, so that `dedup_by` keeps the last duplicate.
             members.reverse();
             members.sort_by(|(one, _), (other, _)| one.cmp(other));
             members.dedup_by(|(later, _), (kept, _)| later == kept);
@@ -192,7 +191,7 @@ mod tests {
         }
     }
 
-    /// The same value, in the same order, or the same words against it.
+    /// Checks that `Node` and `serde_json::Value` give the same value and order, or the same error.
     fn check(text: &[u8]) {
         let node = serde_json::from_slice::<Node<'_>>(text).map_err(|error| error.to_string());
         let value = serde_json::from_slice::<Value>(text).map_err(|error| error.to_string());

@@ -1,19 +1,18 @@
-//! Finds required fields that are not set, at any depth. Works on wire bytes, because prost's
-//! types cannot tell absent from zero. Next: `json/decode.rs`.
+//! Finds missing required fields at any depth. It works on encoded bytes, because prost's types
+//! cannot distinguish absent from zero.
 
 use prost::DecodeError;
 
 use crate::fields::{Fields, Raw};
 use crate::json::tables::{Field, FieldKind, MessageIndex, Shape, Tables};
 
-/// More names than these help nobody; a hostile body could ask for millions.
+/// Maximum number of missing fields reported. A hostile body could have millions.
 const NAMES_MAX: usize = 16;
 
-/// Paths of absent required fields, as protobuf prints them: `agent_id.value`,
-/// `resources[1].name`.
+/// Returns the paths of missing required fields, such as `agent_id.value` or `resources[1].name`.
 ///
 /// # Errors
-/// When the bytes are no message.
+/// Fails if the bytes are malformed.
 pub(super) fn missing(
     tables: &Tables,
     index: MessageIndex,
@@ -27,8 +26,8 @@ pub(super) fn missing(
     Ok(check.missing)
 }
 
-/// One look without a name or a list, which is enough for nearly every message. Says no where
-/// it cannot say: of fields beyond the bits of a word, and of a single message in parts.
+/// An allocation-free check that suffices for most messages. Also returns false if it cannot
+/// decide: for more than 128 fields, or a singular message that occurs several times.
 fn is_surely_complete(
     tables: &Tables,
     index: MessageIndex,
@@ -56,7 +55,7 @@ fn is_surely_complete(
     Ok(table.required.is_some_and(|required| found & required == required))
 }
 
-/// A number that the enum does not have is unset, as for C++ peers.
+/// Unknown enum numbers count as unset, as in C++ protobuf.
 fn is_set(tables: &Tables, field: &Field, raw: Raw<'_>) -> bool {
     match (field.kind, raw) {
         (FieldKind::Enum(index), Raw::Varint(bits)) => i32::try_from(bits.cast_signed())
@@ -110,7 +109,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// A map entry without a value holds an empty one: prost leaves values out that are all zero.
+    /// Checks nested messages. A map entry may lack its value, since prost omits all-zero values.
     fn nested(
         &mut self,
         field: &Field,

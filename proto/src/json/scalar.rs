@@ -1,8 +1,8 @@
-//! Prints single values as Mesos does. Next: `json/decode.rs`.
+//! Prints JSON scalars as Mesos does.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-/// JSON has no infinities: Mesos reads these words, and no number at all for NaN.
+/// Prints a double. JSON has no non-finite numbers, so infinities become strings and NaN `null`.
 pub(crate) fn double(number: f64, out: &mut Vec<u8>) {
     if number.is_finite() {
         plain(&number, out);
@@ -15,16 +15,17 @@ pub(crate) fn double(number: f64, out: &mut Vec<u8>) {
     }
 }
 
-/// In pure ASCII: clients exist that count characters where a record's length counts bytes.
+/// Prints a string as pure ASCII, because some clients count characters instead of bytes when they
+/// read a record.
 pub(crate) fn text(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     letters(text, out);
     out.push(b'"');
 }
 
-/// The same without its quotes.
+/// Like `text`, without the quotes.
 pub(crate) fn letters(text: &[u8], out: &mut Vec<u8>) {
-    // Without an early end, so that sixteen bytes are looked at at once.
+    // No early exit, so that the check vectorizes over 16 bytes.
     let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\');
     let are_plain = |bytes: &[u8]| bytes.iter().fold(true, |so_far, byte| so_far & is_plain(*byte));
     let is_all_plain = match text.last_chunk::<16>() {
@@ -35,7 +36,7 @@ pub(crate) fn letters(text: &[u8], out: &mut Vec<u8>) {
     };
     match is_all_plain {
         true => out.extend_from_slice(text),
-        false => escaped(std::str::from_utf8(text).expect("a text is UTF-8"), out),
+        false => escaped(std::str::from_utf8(text).expect("protobuf strings are UTF-8"), out),
     }
 }
 
@@ -63,11 +64,13 @@ fn escaped(text: &str, out: &mut Vec<u8>) {
 }
 
 pub(crate) fn plain<T: serde::Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, value).expect("plain values print into memory");
+    serde_json::to_writer(out, value).expect("serializing to a Vec cannot fail");
 }
 
 pub(crate) fn bytes(bytes: &[u8], out: &mut Vec<u8>) {
     let (begin, length) = (out.len() + 1, bytes.len().div_ceil(3) * 4);
     out.resize(begin + length + 1, b'"');
-    BASE64_STANDARD.encode_slice(bytes, &mut out[begin..][..length]).expect("room was made");
+    BASE64_STANDARD
+        .encode_slice(bytes, &mut out[begin..][..length])
+        .expect("the buffer was resized to fit");
 }

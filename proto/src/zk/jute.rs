@@ -1,32 +1,32 @@
-//! Jute, the encoding of ZooKeeper's records: fields stand one behind the other, without names.
+//! Jute, the encoding of ZooKeeper's records: a sequence of fields without names.
 //!
 //! | Type | Bytes |
 //! |---|---|
 //! | int, long | 4 or 8, big-endian |
-//! | boolean | 1, nothing but 0 is true |
+//! | boolean | 1; any nonzero value is true |
 //! | buffer, ustring | int length, then the bytes; −1 for none |
 //! | vector | int count, then the elements; −1 for none |
 //!
-//! Nothing is allocated for a length before its bytes are there. Next: `request.rs`.
+//! The reader never allocates for a length before it has seen the data.
 
 use bytes::{BufMut, BytesMut};
 use thiserror::Error;
 
-/// Why bytes are no record.
+/// A malformed record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Malformed {
     /// The record ends within a field.
     #[error("the record ends too early")]
     Short,
-    /// A number that has no meaning in its place, such as a length below −1.
-    #[error("{0} has no meaning in its place")]
+    /// A number is invalid for its field, such as a length below −1.
+    #[error("invalid value {0} in the record")]
     Number(i32),
-    /// A text is no UTF-8.
-    #[error("a text is not UTF-8")]
+    /// A string is not UTF-8.
+    #[error("a string is not UTF-8")]
     Text,
 }
 
-/// Takes a record apart from its front.
+/// Reads the fields of a record in order.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -64,7 +64,7 @@ impl<'a> Reader<'a> {
         self.array().map(|[byte]| byte != 0)
     }
 
-    /// A length or count. None is as good as zero to every reader here.
+    /// Reads a length or count. Null (−1) is treated as zero.
     fn length(&mut self) -> Result<usize, Malformed> {
         match self.int()? {
             -1 => Ok(0),
@@ -84,7 +84,7 @@ impl<'a> Reader<'a> {
 
     pub(super) fn texts(&mut self) -> Result<Vec<String>, Malformed> {
         let count = self.length()?;
-        // Grows with what is read: a count alone takes no memory.
+        // Do not preallocate: the count is untrusted.
         let mut texts = Vec::new();
         for _ in 0..count {
             texts.push(self.text()?);

@@ -1,26 +1,27 @@
-//! The part of ZooKeeper's client protocol that a client uses to read a small tree and to watch
-//! it, in both directions. Written from what is publicly known of the protocol. Must not know what
-//! stands in the tree, or what a session is. Reading order: `zk/jute.rs` (numbers, texts, lists),
-//! `zk/request.rs`, `zk/reply.rs`.
+//! The subset of ZooKeeper's client protocol that is needed to read and watch a small tree, written
+//! from public documentation.
 //!
-//! A connection is a row of frames: `i32` length, then that many bytes; all numbers are
-//! big-endian. The first frame either way is [`Connect`] and [`Connected`]. Then each frame of the
-//! client is
+//! - `jute.rs`: the encoding of numbers, strings and lists
+//! - `request.rs`: client messages
+//! - `reply.rs`: server messages
 //!
-//! ```text
-//! xid i32 · operation i32 · the request's record
-//! ```
-//!
-//! and each of the server
+//! Each frame is an `i32` length followed by that many bytes; all numbers are big-endian. The first
+//! frames are [`Connect`] and [`Connected`]. After that, a client frame is
 //!
 //! ```text
-//! xid i32 · zxid i64 · error i32 · the answer's record, if the error is 0
+//! xid i32 · operation i32 · request record
 //! ```
 //!
-//! Answers come in the order of their requests and repeat their `xid`, which the client counts
-//! from 1. Some have fixed ones: an event that nobody asked for now −1, a ping −2, credentials −4,
-//! watches set anew −8. The `zxid` names the last change that the server had seen. The client
-//! remembers it and says it when it connects again.
+//! and a server frame is
+//!
+//! ```text
+//! xid i32 · zxid i64 · error i32 · response record, if the error is 0
+//! ```
+//!
+//! Responses arrive in request order and repeat the `xid`, which the client counts from 1. Fixed
+//! xids are −1 for watch events, −2 for pings, −4 for authentication and −8 for restoring watches.
+//! The `zxid` is the last change that the server has seen; the client sends it back on
+//! reconnecting.
 
 mod jute;
 mod reply;

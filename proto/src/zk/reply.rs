@@ -1,4 +1,4 @@
-//! What the server sends. Next: `../convert.rs`.
+//! The messages that a ZooKeeper server sends.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -8,7 +8,7 @@ use super::request::{Request, xid};
 /// Length of every session's password.
 pub const PASSWORD_BYTES: usize = 16;
 
-/// The answer to [`Connect`](super::Connect).
+/// The response to [`Connect`](super::Connect).
 ///
 /// ```text
 /// protocol version i32 (0) · timeout in ms i32 · session i64 · password buffer
@@ -16,21 +16,21 @@ pub const PASSWORD_BYTES: usize = 16;
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Connected {
-    /// How long the session lasts without a word; 0 when there is no such session any more.
+    /// The session timeout; 0 if the session has expired.
     pub timeout_ms: i32,
-    /// The session.
+    /// The session id.
     pub session_id: i64,
-    /// What the client needs to go on with the session.
+    /// The password for resuming the session.
     pub password: [u8; PASSWORD_BYTES],
-    /// Whether the server takes no writes for want of a quorum. Told to those who spoke of it.
+    /// Whether the server is read-only for lack of a quorum. Sent only if the client sent the flag.
     pub is_read_only: Option<bool>,
 }
 
 impl Connected {
-    /// Reads a frame.
+    /// Decodes a frame.
     ///
     /// # Errors
-    /// When it is no such record.
+    /// Fails if the record is malformed.
     pub fn decode(frame: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(frame);
         reader.int()?;
@@ -42,7 +42,7 @@ impl Connected {
         })
     }
 
-    /// The frame, without its length.
+    /// Encodes the frame, without its length prefix.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut record = BytesMut::new();
@@ -57,18 +57,18 @@ impl Connected {
     }
 }
 
-/// Why a request is refused. Only codes that every client knows: some end themselves over others.
+/// A ZooKeeper error code. Only codes that all clients know are used, as some abort on others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorCode {
-    /// The server does not do this.
+    /// The operation is not supported.
     Unimplemented,
-    /// The arguments make no sense.
+    /// The arguments are invalid.
     BadArguments,
     /// There is no such node.
     NoNode,
     /// The client may not do this.
     NoAuth,
-    /// The node is there already.
+    /// The node already exists.
     NodeExists,
 }
 
@@ -89,19 +89,17 @@ impl ErrorCode {
     }
 }
 
-/// What a server says of a node beside its data. Times and versions of access lists, which are
-/// always 0 here, have no field.
+/// The metadata of a node. Times and versions are always 0 here and have no field.
 ///
 /// ```text
-/// created i64 · modified i64 · ctime i64 · mtime i64 · version i32 · children's version i32 ·
-/// access list's version i32 · owner i64 · data's length i32 · number of children i32 ·
-/// children modified i64
+/// czxid i64 · mzxid i64 · ctime i64 · mtime i64 · version i32 · cversion i32 · aversion i32 ·
+/// ephemeralOwner i64 · dataLength i32 · numChildren i32 · pzxid i64
 /// ```
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stat {
-    /// The change that made the node, and the last one of its data.
+    /// The zxid of the node's creation, which is also that of its last data change.
     pub created: i64,
-    /// The last change of its children.
+    /// The zxid of the last change to its children.
     pub children_changed: i64,
     /// Length of its data.
     pub data_bytes: i32,
@@ -133,14 +131,14 @@ impl Stat {
     }
 }
 
-/// What happened to a node.
+/// The type of a watch event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// It is there now.
+    /// The node was created.
     Created,
-    /// It is gone.
+    /// The node was deleted.
     Deleted,
-    /// It has other children.
+    /// The node's children changed.
     Children,
 }
 
@@ -156,28 +154,28 @@ impl Change {
     }
 }
 
-/// What a watch tells, once.
+/// The event of a one-shot watch.
 ///
 /// ```text
 /// change i32 · state of the session i32 (3, connected) · path ustring
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// What happened.
+    /// The type of the event.
     pub change: Change,
-    /// To which node.
+    /// The path of the node.
     pub path: String,
 }
 
 /// State of a session that is connected.
 const STATE_CONNECTED: i32 = 3;
 
-/// The record of an answer.
+/// The record of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
-    /// Nothing.
+    /// An empty response.
     Nothing,
-    /// Of a node that is there.
+    /// The metadata of an existing node.
     Stat(Stat),
     /// Data of a node.
     Data(Bytes, Stat),
@@ -185,23 +183,23 @@ pub enum Body {
     Children(Vec<String>, Option<Stat>),
     /// The path of the request.
     Path(String),
-    /// What nobody asked for now.
+    /// A watch event.
     Event(Event),
 }
 
 /// One frame of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
-    /// The number of the request.
+    /// The xid of the request.
     pub xid: i32,
-    /// The last change that the server has seen; clients take no note of −1.
+    /// The last change that the server has seen. Clients ignore −1.
     pub zxid: i64,
-    /// What is answered.
+    /// The response record or error.
     pub outcome: Result<Body, ErrorCode>,
 }
 
 impl Reply {
-    /// The frame, without its length.
+    /// Encodes the frame, without its length prefix.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut record = BytesMut::new();
@@ -229,10 +227,10 @@ impl Reply {
         record.freeze()
     }
 
-    /// Reads a frame that answers `request`, or is an event.
+    /// Decodes the response to `request`, or a watch event.
     ///
     /// # Errors
-    /// When it is neither, or holds a number that no server of this program sends.
+    /// Fails if the frame is malformed or has a code that Holdfast never sends.
     pub fn decode(frame: &[u8], request: &Request) -> Result<Self, Malformed> {
         let mut reader = Reader::new(frame);
         let (xid, zxid, code) = (reader.int()?, reader.long()?, reader.int()?);

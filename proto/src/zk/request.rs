@@ -1,10 +1,11 @@
-//! What clients send. Of a write only as much is read as its refusal needs. Next: `reply.rs`.
+//! The messages that a ZooKeeper client sends. Writes are decoded only as far as needed to reject
+//! them.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::jute::{Malformed, Reader, put_buffer, put_texts};
 
-/// Numbers of answers that repeat no count of the client.
+/// Reserved xids.
 pub mod xid {
     /// An event of a watch.
     pub const EVENT: i32 = -1;
@@ -12,11 +13,11 @@ pub mod xid {
     pub const PING: i32 = -2;
     /// Credentials.
     pub const AUTH: i32 = -4;
-    /// Watches set anew after a connection was lost.
+    /// Restoring watches after a reconnect.
     pub const SET_WATCHES: i32 = -8;
 }
 
-/// Operations by their number.
+/// Opcodes.
 mod operation {
     pub(super) const CREATE: i32 = 1;
     pub(super) const EXISTS: i32 = 3;
@@ -29,10 +30,9 @@ mod operation {
     pub(super) const SET_WATCHES: i32 = 101;
     pub(super) const SET_WATCHES_2: i32 = 105;
     pub(super) const CLOSE: i32 = -11;
-    /// Further forms of CREATE: with a stat in the answer, of a container, with a time to live.
+    /// The other forms of CREATE: create2, createContainer and createTTL.
     pub(super) const CREATES: [i32; 3] = [15, 19, 21];
-    /// Everything else that would change something: delete, setData, setACL, multi, reconfig,
-    /// deleteContainer.
+    /// The other writes: delete, setData, setACL, multi, reconfig and deleteContainer.
     pub(super) const WRITES: [i32; 6] = [2, 5, 7, 14, 16, 20];
 }
 
@@ -40,28 +40,28 @@ mod operation {
 ///
 /// ```text
 /// protocol version i32 (0) · last zxid i64 · timeout in ms i32 · session i64 · password buffer
-/// [· read-only servers will do boolean]
+/// [· accepts read-only boolean]
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Connect {
     /// The last change that the client knows of.
     pub last_zxid: i64,
-    /// How long the client wants its session to last without a word.
+    /// The requested session timeout.
     pub timeout_ms: i32,
-    /// The session to go on with; 0 for a new one.
+    /// The session to resume; 0 for a new one.
     pub session_id: i64,
-    /// What belongs to the session.
+    /// The session's password.
     pub password: Vec<u8>,
-    /// Whether a read-only server will do. Clients before 3.4 do not say it, and do not expect to
-    /// be told.
+    /// Whether a read-only server is acceptable. Clients before 3.4 neither send nor expect this
+    /// flag.
     pub accepts_read_only: Option<bool>,
 }
 
 impl Connect {
-    /// Reads a frame.
+    /// Decodes a frame.
     ///
     /// # Errors
-    /// When it is no such record.
+    /// Fails if the record is malformed.
     pub fn decode(frame: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(frame);
         reader.int()?;
@@ -74,7 +74,7 @@ impl Connect {
         })
     }
 
-    /// The frame, without its length.
+    /// Encodes the frame, without its length prefix.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut record = BytesMut::new();
@@ -93,17 +93,17 @@ impl Connect {
 /// Watches that a client had before its connection was lost.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Watches {
-    /// The last change that the client knows of: what came later is to be told at once.
+    /// The last change that the client has seen. Later changes trigger the watches immediately.
     pub last_zxid: i64,
     /// Nodes whose data it watches.
     pub data: Vec<String>,
-    /// Nodes that were not there and whose creation it waits for.
+    /// Missing nodes whose creation it watches.
     pub creation: Vec<String>,
     /// Nodes whose children it watches.
     pub children: Vec<String>,
 }
 
-/// What a client asks.
+/// A client request.
 ///
 /// ```text
 /// EXISTS, GET_DATA, GET_CHILDREN(_2)   path ustring · watch boolean
@@ -116,67 +116,67 @@ pub struct Watches {
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// Whether a node is there.
+    /// Checks whether a node exists.
     Exists {
         /// The node.
         path: String,
-        /// Whether to tell when it comes, changes or goes.
+        /// Whether to watch for its creation, change or deletion.
         watch: bool,
     },
     /// The data of a node.
     GetData {
         /// The node.
         path: String,
-        /// Whether to tell when it changes or goes.
+        /// Whether to watch for its change or deletion.
         watch: bool,
     },
     /// The names of a node's children.
     GetChildren {
         /// The node.
         path: String,
-        /// Whether to tell when they change.
+        /// Whether to watch for changes to the children.
         watch: bool,
-        /// Whether the answer holds the node's [`Stat`](super::Stat), too.
+        /// Whether the response includes the node's [`Stat`](super::Stat).
         with_stat: bool,
     },
     /// Waits until the server has caught up.
     Sync {
-        /// Repeated in the answer.
+        /// Echoed in the response.
         path: String,
     },
     /// Keeps the session alive.
     Ping,
-    /// Credentials, which are not read.
+    /// Credentials, which are ignored.
     Auth,
-    /// Sets watches anew.
+    /// Restores watches after a reconnect.
     SetWatches(Watches),
-    /// Makes a node.
+    /// Creates a node.
     Create {
         /// The node.
         path: String,
     },
-    /// Another write, by its number.
+    /// Any other write, by opcode.
     Write(i32),
     /// Ends the session.
     Close,
-    /// An operation that this server does not know, by its number.
+    /// An unknown opcode.
     Unknown(i32),
 }
 
-/// A request with its number.
+/// A request with its xid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
-    /// What the answer repeats.
+    /// The request id, echoed in the response.
     pub xid: i32,
-    /// What is asked.
+    /// The request.
     pub request: Request,
 }
 
 impl Call {
-    /// Reads a frame.
+    /// Decodes a frame, ignoring trailing bytes.
     ///
     /// # Errors
-    /// When it is no request. Bytes behind its record are left alone.
+    /// Fails if the record is malformed.
     pub fn decode(frame: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(frame);
         let xid = reader.int()?;
@@ -195,7 +195,7 @@ impl Call {
             operation::SYNC => Request::Sync { path: reader.text()? },
             operation::PING => Request::Ping,
             operation::AUTH => Request::Auth,
-            // The kinds that only the second form has come from requests nobody here answers.
+            // SET_WATCHES_2 adds persistent watches, which are unsupported and so cannot exist.
             operation::SET_WATCHES | operation::SET_WATCHES_2 => Request::SetWatches(Watches {
                 last_zxid: reader.long()?,
                 data: reader.texts()?,
@@ -212,7 +212,8 @@ impl Call {
         Ok(Self { xid, request })
     }
 
-    /// The frame, without its length. Of writes it holds no more than [`Call::decode`] reads.
+    /// Encodes the frame, without its length prefix. Writes include only what [`Call::decode`]
+    /// reads.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut record = BytesMut::new();

@@ -1,4 +1,4 @@
-//! The codec against frames of a real client (kazoo 2.11.0), against itself, and against garbage.
+//! Tests the codec with frames recorded from kazoo 2.11.0, round trips and random input.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -29,7 +29,7 @@ fn first_records_of_a_real_client() {
         assert_eq!(Connect::decode(&frame).as_ref(), Ok(&expected));
         assert_eq!(expected.encode(), frame);
     }
-    // Before version 3.4 clients did not speak of read-only servers.
+    // Clients before 3.4 omit the read-only flag.
     let old = Connect::decode(&bytes(new)[..44]).unwrap();
     assert_eq!(old.accepts_read_only, None);
     assert_eq!(old.encode(), bytes(new)[..44]);
@@ -64,7 +64,7 @@ fn requests_of_a_real_client() {
     }
 }
 
-/// Of these only a part is read.
+/// These requests are only partly decoded.
 #[test]
 fn requests_that_are_refused_or_tolerated() {
     for (frame, xid, request) in [
@@ -90,7 +90,7 @@ fn records_that_are_none() {
     assert_eq!(Call::decode(&bytes("00000001000000037fffffff2f6d")), too_short);
     assert_eq!(Call::decode(&bytes("0000000100000003fffffffe00")), Err(Malformed::Number(-2)));
     assert_eq!(Call::decode(&bytes("000000010000000300000001ff00")), Err(Malformed::Text));
-    // Two billion texts in a record without one.
+    // A count of two billion strings, with no data.
     assert_eq!(
         Call::decode(&bytes("fffffff80000006500000000000000007fffffff")),
         Err(Malformed::Short)
@@ -134,7 +134,7 @@ fn stat() -> impl Strategy<Value = Stat> {
     })
 }
 
-/// A request with an answer that fits it.
+/// Generates a request and a matching response.
 fn exchange() -> impl Strategy<Value = (Request, Result<Body, ErrorCode>)> {
     let path = || "/mesos".to_owned();
     let children = move |with_stat| Request::GetChildren { path: path(), watch: false, with_stat };
@@ -179,7 +179,7 @@ proptest! {
     fn garbage_is_refused_or_means_something(frame in vec(any::<u8>(), 0..80), kind in 0..120_i32) {
         let _ = Connect::decode(&frame);
         let _ = Call::decode(&frame);
-        // Nearly all numbers of operations are none: one that is leads further in.
+        // Most opcodes are unknown, so use a small one to reach the record decoders.
         let call = [&[0, 0, 0, 1], &kind.to_be_bytes()[..], &frame].concat();
         if let Ok(call) = Call::decode(&call) {
             prop_assert_eq!(call.xid, 1);

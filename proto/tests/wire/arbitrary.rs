@@ -1,5 +1,5 @@
-//! Any message of a type, made from its definition: so every field is reached, also the next one
-//! that is added. Its values are of the right type, and on the edge of what is allowed.
+//! Generates arbitrary messages from their descriptors, so that new fields are covered
+//! automatically. Values have the right types and favour edge cases.
 
 use std::sync::LazyLock;
 
@@ -54,7 +54,7 @@ pub(crate) fn message<M: Name + Default + std::fmt::Debug>() -> impl Strategy<Va
     text::<M>().prop_map(|text| proto::json::decode(&text).unwrap())
 }
 
-/// Choices that were drawn before. After the last one every choice is the plainest.
+/// A pre-generated sequence of random choices. Once it is exhausted, each choice is the simplest.
 struct Dice(Vec<u8>);
 
 impl Dice {

@@ -1,4 +1,4 @@
-//! Binary bodies: `required` at any depth, and bytes that are no message.
+//! Tests of binary decoding: required fields at any depth, and malformed input.
 
 use std::fmt::Debug;
 

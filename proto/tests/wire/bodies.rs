@@ -1,5 +1,4 @@
-//! Whatever the body of a request is, nothing panics that reads it, takes it into the domain or
-//! prints it again.
+//! Checks that no request body causes a panic in decoding, conversion or encoding.
 
 use std::fmt::Debug;
 
@@ -15,7 +14,7 @@ use proto::mesos::v1::{self, agent, executor, master, scheduler};
 use crate::arbitrary;
 use crate::damage::{bounded, config, damaged};
 
-/// Two of an operator and two of a scheduler, which get further than calls that are made up.
+/// Two operator and two scheduler calls, which pass more validation than generated ones.
 const CALLS: [&str; 4] = [
     r#"{"type":"RESERVE_RESOURCES","reserve_resources":{"agent_id":{"value":"a-S0"},"resources":[
         {"name":"ports","type":"RANGES","ranges":{"range":[{"begin":1,"end":9}]},"reservations":[
@@ -38,7 +37,7 @@ enum Encoding {
     Protobuf,
 }
 
-/// A type that is read, and what is done with it then.
+/// A message type, and the conversions to run after decoding it.
 trait Taken: Name + Default + Debug + 'static {
     fn take(self) {}
 }
@@ -101,7 +100,7 @@ impl Taken for v1::maintenance::Schedule {
     }
 }
 
-/// A body, and who reads it.
+/// A request body and its decoder.
 type Case = (Vec<u8>, fn(&[u8], Encoding));
 
 fn read<M: Taken>(body: &[u8], encoding: Encoding) {
@@ -115,7 +114,7 @@ fn read<M: Taken>(body: &[u8], encoding: Encoding) {
     }
 }
 
-/// These messages, as they are or damaged.
+/// Generates these messages, intact or corrupted.
 fn cases<M: Taken>(
     texts: impl Strategy<Value = Vec<u8>> + 'static,
     encoding: Encoding,

@@ -1,5 +1,5 @@
-//! Wire ⇄ domain for resources, attributes, operations and operators' calls: what comes out of
-//! one side comes back from the other, and what has no meaning is refused with its place.
+//! Checks that resources, attributes, operations and operator calls round-trip, and that errors
+//! name the invalid field.
 
 use proto::convert::{attribute, operation, resource};
 use proto::json::{decode, encode};
@@ -92,7 +92,7 @@ fn operations_refused() {
     );
 }
 
-/// What the call of the JSON form does, as one line.
+/// Converts a JSON call and summarizes its operation in one line.
 fn called(json: &str) -> String {
     let call: master::Call = decode(json.as_bytes()).unwrap();
     match operation::from_call(call) {

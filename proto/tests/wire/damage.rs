@@ -1,5 +1,5 @@
-//! Bytes as a broken disk or a hostile peer gives them, and a measure of what a decoder takes for
-//! them. `PROPTEST_CASES` makes a run longer.
+//! Generates corrupted input and measures a decoder's memory use. Set `PROPTEST_CASES` for a longer
+//! run.
 
 use peak_alloc::PeakAlloc;
 use proptest::collection::vec;
@@ -10,8 +10,7 @@ use proptest::sample::{Index, select};
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// Far more than a few hundred bytes can need, and than other tests use beside; a length that is
-/// believed asks for gigabytes.
+/// Far more than a small input and concurrent tests need, but far less than a trusted bogus length.
 const BYTES_MAX: usize = 512 << 20;
 
 /// Cases of a usual run.
@@ -23,20 +22,20 @@ pub(crate) fn config() -> ProptestConfig {
     ProptestConfig { cases: config.cases.max(CASES), ..config }
 }
 
-/// One change of valid bytes.
+/// One mutation of valid bytes.
 #[derive(Debug, Clone)]
 enum Edit {
-    /// Another byte.
+    /// Replaces a byte.
     Flip(Index, u8),
-    /// Nothing from here on.
+    /// Truncates the input.
     Cut(Index),
-    /// A few bytes less.
+    /// Deletes a few bytes.
     Remove(Index, usize),
-    /// Other bytes between.
+    /// Inserts bytes.
     Insert(Index, Vec<u8>),
-    /// The largest number there is, as protobuf writes it, in place of a byte.
+    /// Replaces a byte with the largest varint.
     Largest(Index),
-    /// A piece twice.
+    /// Duplicates a range.
     Repeat(Index, usize),
 }
 
@@ -86,14 +85,14 @@ fn edit() -> impl Strategy<Value = Edit> {
     ]
 }
 
-/// Valid bytes with a few changes; now and then nothing but noise.
+/// Generates valid bytes with a few mutations, or occasionally pure noise.
 pub(crate) fn damaged(valid: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let changed = (select(valid), vec(edit(), 1..5))
         .prop_map(|(bytes, edits)| edits.iter().fold(bytes, |bytes, edit| edit.make(bytes)));
     prop_oneof![9 => changed, 1 => vec(any::<u8>(), 0..300)]
 }
 
-/// Runs a decoder, and fails when it takes memory that its bytes cannot explain.
+/// Runs a decoder, and fails if it uses disproportionate memory.
 pub(crate) fn bounded<T>(decode: impl FnOnce() -> T) -> T {
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();

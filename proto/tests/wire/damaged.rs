@@ -1,5 +1,5 @@
-//! Whatever bytes come, no decoder panics or asks for memory without bound; and what is understood
-//! is written so that it is understood the same.
+//! Checks that corrupted input never causes a panic or unbounded allocation, and that accepted
+//! input round-trips.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -58,7 +58,7 @@ proptest! {
     #[test]
     fn records(bytes in damaged(vec![b"5\nhello0\n12\n{\"a\": \"\\n\"}!".to_vec()])) {
         let whole = bounded(|| Decoder::new(RECORD_BYTES_MAX).push(&bytes));
-        // However a stream is cut, its records are the same.
+        // Every split of the stream must give the same records.
         let mut decoder = Decoder::new(RECORD_BYTES_MAX);
         let parts: Result<Vec<Vec<Bytes>>, _> =
             bytes.chunks(3).map(|part| decoder.push(part)).collect();

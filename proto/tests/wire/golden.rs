@@ -1,4 +1,4 @@
-//! JSON in, JSON out: one case per rule of spec §1.10.
+//! Golden tests of the JSON codec, one case per rule of Mesos' JSON mapping.
 
 use std::fmt::Debug;
 

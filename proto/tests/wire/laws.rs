@@ -1,4 +1,4 @@
-//! What holds for every message: JSON → wire → JSON is the identity, and so is wire → JSON → wire.
+//! Property tests: JSON → wire → JSON and wire → JSON → wire are both the identity.
 
 use bytes::Bytes;
 use proptest::collection::vec;

@@ -1,4 +1,4 @@
-//! Tests of the wire formats through the crate's public face.
+//! Tests of the wire formats through the crate's public API.
 #![expect(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
 mod arbitrary;

@@ -1,4 +1,4 @@
-//! `holdfast/operator.proto`: the bytes of an operator's stream are those of version 1.
+//! Checks that the encoding of `holdfast/operator.proto` stays compatible with version 1.
 
 use std::fmt::Write;
 
@@ -11,7 +11,7 @@ use proto::holdfast::operator::{
     TransactionAccepted,
 };
 
-/// One message a line: its bytes in hexadecimal. Never changed: clients outlive masters.
+/// One hex-encoded message per line. Never change it: old clients must keep working.
 const VERSION_1: &str = include_str!("../data/operator-v1.hex");
 
 fn requests() -> Vec<ExecuteRequest> {

@@ -1,4 +1,4 @@
-//! Answers that Mesos 1.11.0 gave: read and printed again they are the same JSON.
+//! Checks that responses recorded from Mesos 1.11.0 decode and encode to the same JSON.
 
 use serde_json::Value;
 

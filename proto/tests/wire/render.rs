@@ -1,4 +1,4 @@
-//! A task or an agent that is written directly is the one that prost writes.
+//! Checks that directly serialized tasks and agents equal prost's encoding.
 
 use proptest::prelude::*;
 use prost::Message as _;
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::arbitrary;
 use crate::samples::{refined, registration, samples};
 
-/// A task with these members beside the required ones.
+/// Builds a task with these members in addition to the required ones.
 fn task<M: prost::Name + Default>(members: &[&Value]) -> M {
     let mut task = json!({"name": "n", "task_id": {"value": "t"}, "agent_id": {"value": "a"},
         "framework_id": {"value": "f"}, "state": "TASK_KILLING"});

@@ -1,4 +1,4 @@
-//! Domain values with everything in them that the wire can carry.
+//! Sample domain values that use every field of the wire format.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! `holdfast/agent.proto`: messages of agents and masters come back as they were, and their
-//! bytes are those of version 1.
+//! Checks that the messages of `holdfast/agent.proto` round-trip and stay compatible with version
+//! 1.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -15,8 +15,7 @@ use resources::types::id::{AgentId, OperationId, Seq};
 
 use crate::samples::{fence, operations, registration, samples};
 
-/// One message a line: its bytes in hexadecimal. Never changed: agents and masters of different
-/// ages talk to each other.
+/// One hex-encoded message per line. Never change it: mixed versions must interoperate.
 const VERSION_1: &str = include_str!("../data/agent-session-v1.hex");
 
 fn agent_messages() -> Vec<AgentMessage> {

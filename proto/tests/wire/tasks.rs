@@ -1,5 +1,5 @@
-//! The part of `holdfast/agent.proto` that is about tasks: what is sent comes back as it was,
-//! and what has no meaning is refused.
+//! Checks that the task messages of `holdfast/agent.proto` round-trip, and that invalid ones are
+//! rejected.
 
 use std::time::Duration;
 

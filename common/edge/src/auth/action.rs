@@ -1,5 +1,4 @@
-//! The actions that an access control list can rule: their keys in Mesos' JSON, and what their
-//! objects are (spec §9.2). Pure. Must not know how rules are matched. Next: `acls.rs`.
+//! The actions that ACLs can govern, with their keys in Mesos' JSON and the kind of their objects.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -8,44 +7,44 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-/// What the objects of an action's rules are.
+/// The kind of object in an action's rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ObjectKind {
     /// Roles; `a/%` means everything strictly below `a`.
     Roles,
     /// Principals or users.
     Names,
-    /// The action as a whole: ANY or NONE.
+    /// No individual objects: only ANY or NONE is valid.
     Whole,
-    /// Paths of endpoints, out of a closed list.
+    /// Endpoint paths from a fixed list.
     Paths,
 }
 
 macro_rules! actions {
     ($($(#[doc = $doc:literal])+ $action:ident $key:literal $object:literal $kind:ident;)*) => {
-        /// Something that a principal may or may not do.
+        /// An action that requires authorization.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Action {
             $($(#[doc = $doc])+ $action,)*
         }
 
         impl Action {
-            /// Every action that can be ruled.
+            /// All actions.
             pub const ALL: &'static [Self] = &[$(Self::$action,)*];
 
-            /// Its key in the JSON of the lists.
+            /// Returns the action's key in the ACL JSON.
             #[must_use]
             pub const fn key(self) -> &'static str {
                 match self { $(Self::$action => $key,)* }
             }
 
-            /// The key of a rule's objects.
+            /// Returns the JSON key of a rule's objects.
             #[must_use]
             pub const fn object_key(self) -> &'static str {
                 match self { $(Self::$action => $object,)* }
             }
 
-            /// What its objects are.
+            /// Returns the kind of the action's objects.
             #[must_use]
             pub const fn object_kind(self) -> ObjectKind {
                 match self { $(Self::$action => ObjectKind::$kind,)* }
@@ -71,7 +70,7 @@ actions! {
     DestroyVolume "destroy_volumes" "creator_principals" Names;
     /// Grow or shrink a volume of a role.
     ResizeVolume "resize_volumes" "roles" Roles;
-    /// End a framework of a principal.
+    /// Tear down a principal's framework.
     TeardownFramework "teardown_frameworks" "framework_principals" Names;
     /// See a role's quota.
     GetQuota "get_quotas" "roles" Roles;
@@ -89,13 +88,13 @@ actions! {
     ViewTask "view_tasks" "users" Names;
     /// See an executor of a user.
     ViewExecutor "view_executors" "users" Names;
-    /// See this program's flags.
+    /// View the flags of the process.
     ViewFlags "view_flags" "flags" Whole;
     /// Read files of a user's sandbox.
     AccessSandbox "access_sandboxes" "users" Names;
     /// Read the master's log.
     AccessMesosLog "access_mesos_logs" "logs" Whole;
-    /// Change how much is logged.
+    /// Change the log level.
     SetLogLevel "set_log_level" "level" Whole;
     /// See the maintenance schedule.
     GetMaintenanceSchedule "get_maintenance_schedules" "machines" Whole;
@@ -107,23 +106,23 @@ actions! {
     StopMaintenance "stop_maintenances" "machines" Whole;
     /// See which machines are down.
     GetMaintenanceStatus "get_maintenance_statuses" "machines" Whole;
-    /// Give an agent up for ever.
+    /// Mark an agent as permanently gone.
     MarkAgentGone "mark_agents_gone" "agents" Whole;
     /// Drain an agent.
     DrainAgent "drain_agents" "agents" Whole;
-    /// Keep an agent out of offers.
+    /// Stop offers for an agent.
     DeactivateAgent "deactivate_agents" "agents" Whole;
-    /// Take an agent into offers again.
+    /// Resume offers for an agent.
     ReactivateAgent "reactivate_agents" "agents" Whole;
-    /// Change the members of the cluster; an action of this program, not of Mesos.
+    /// Change the Raft membership (Holdfast extension).
     ManageServers "manage_servers" "servers" Whole;
-    /// Replace the access control lists; an action of this program, not of Mesos.
+    /// Replace the ACLs (Holdfast extension).
     ManageAcls "manage_acls" "acls" Whole;
-    /// Put the owner guard on a role, or take it off; an action of this program, not of Mesos.
+    /// Enable or disable the owner guard of a role (Holdfast extension).
     GuardRole "guard_roles" "roles" Roles;
 }
 
-/// Keys of Mesos for calls that this program does not have: their rules rule nothing.
+/// Mesos ACL keys for calls that Holdfast does not implement. Their rules are ignored.
 pub(super) const WITHOUT_CALLS: &[&str] = &[
     "create_block_disks",
     "destroy_block_disks",
@@ -150,7 +149,7 @@ pub(super) const WITHOUT_CALLS: &[&str] = &[
     "prune_images",
 ];
 
-/// Keys that Mesos had once, and what took their place.
+/// Obsolete Mesos ACL keys and their replacements.
 pub(super) const REPLACED: &[(&str, &str)] = &[
     ("set_quotas", "update_quotas"),
     ("remove_quotas", "update_quotas"),
@@ -158,7 +157,7 @@ pub(super) const REPLACED: &[(&str, &str)] = &[
     ("resize_volume", "resize_volumes"),
 ];
 
-/// The paths that rules on endpoints may name (Mesos' list).
+/// The paths that `get_endpoints` rules may name, as in Mesos.
 pub(super) const ENDPOINT_PATHS: &[&str] = &[
     "/containers",
     "/containerizer/debug",

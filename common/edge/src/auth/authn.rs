@@ -1,5 +1,5 @@
-//! Basic authentication (spec §9.1). Where it is off the header is ignored and there is no
-//! principal. Must not know any route: whoever has them names their realms. Next: `action.rs`.
+//! HTTP Basic authentication. In a realm that does not require it, the header is ignored and the
+//! request has no principal.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use thiserror::Error;
 use super::credentials::{Checked, Credentials, digest};
 use super::hashes::Comparisons;
 
-/// The protection space that an endpoint belongs to.
+/// The authentication realm of an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Realm {
-    /// Reads.
+    /// Read-only endpoints.
     Readonly,
     /// Mutating endpoints and `/api/v1`.
     Readwrite,
@@ -23,7 +23,7 @@ pub enum Realm {
 }
 
 impl Realm {
-    /// What `WWW-Authenticate` says of it at a `master`, or at an `agent`.
+    /// Returns the `WWW-Authenticate` value. `process` is `master` or `agent`.
     #[must_use]
     pub fn challenge(self, process: &str) -> String {
         let name = match self {
@@ -35,7 +35,7 @@ impl Realm {
     }
 }
 
-/// Where credentials are asked for.
+/// The interfaces that require authentication.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Required {
     /// On read-only endpoints.
@@ -44,12 +44,13 @@ pub struct Required {
     pub readwrite: bool,
     /// On the scheduler API.
     pub frameworks: bool,
-    /// At the registration of agents.
+    /// On agent registration.
     pub agents: bool,
 }
 
 impl Required {
-    /// The flag that asked for the first of them; `all` when `--authenticate-http` did.
+    /// Returns the first flag that enables authentication. `all` is the value of
+    /// `--authenticate-http`.
     #[must_use]
     pub fn first_flag(self, all: bool) -> Option<&'static str> {
         [
@@ -64,12 +65,12 @@ impl Required {
     }
 }
 
-/// The asker did not prove who they are.
+/// The request has missing or wrong credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("missing or wrong credentials")]
 pub struct Unauthenticated;
 
-/// Decides who is asking.
+/// Resolves credentials to a principal.
 #[derive(Debug, Clone, Default)]
 pub struct Authenticator {
     credentials: Arc<Credentials>,
@@ -78,17 +79,17 @@ pub struct Authenticator {
 }
 
 impl Authenticator {
-    /// An authenticator over these credentials.
+    /// Creates an authenticator for the given credentials.
     #[must_use]
     pub fn new(credentials: Credentials, required: Required) -> Self {
         let (credentials, comparisons) = (Arc::new(credentials), Comparisons::default());
         Self { credentials, comparisons, required }
     }
 
-    /// The principal of an HTTP request, none where authentication is off.
+    /// Returns the principal of an HTTP request, or `None` if the realm needs no authentication.
     ///
     /// # Errors
-    /// When the realm asks for credentials and the header does not hold right ones.
+    /// Fails if the realm requires credentials and they are missing or wrong.
     pub async fn http(
         &self,
         realm: Realm,
@@ -102,18 +103,17 @@ impl Authenticator {
         if required { self.check(authorization).await.map(Some) } else { Ok(None) }
     }
 
-    /// Whether any credentials are configured. Without them nobody has a principal.
+    /// Returns whether any credentials are configured. Without them no request has a principal.
     #[must_use]
     pub fn has_credentials(&self) -> bool {
         !self.credentials.is_empty()
     }
 
-    /// The principal of an agent's session. An agent that presents a credential is
-    /// authenticated whenever credentials are known; one that presents none is refused only
-    /// where that is asked for.
+    /// Returns the principal of an agent session. A presented credential is always checked if
+    /// credentials are configured; a missing one is rejected only with `--authenticate-agents`.
     ///
     /// # Errors
-    /// When the credential is wrong, or missing where it is asked for.
+    /// Fails if the credential is wrong, or is required and missing.
     pub async fn agent(
         &self,
         authorization: Option<&str>,
@@ -133,7 +133,7 @@ impl Authenticator {
             Checked::Hashed { hash, is_own } => {
                 match self.comparisons.recall(&principal, &presented) {
                     Some(known) => known,
-                    // Once for each secret: no call carries it about.
+                    // Runs once per secret, so the future is boxed to keep the caller's small.
                     None => {
                         let asker = (&principal, &presented);
                         Box::pin(self.comparisons.compare(asker, secret, (hash, is_own))).await
@@ -145,8 +145,8 @@ impl Authenticator {
     }
 }
 
-/// Principal and secret of a Basic header. The text is split at its first colon, so that a
-/// secret may hold one (RFC 7617; Mesos refuses it).
+/// Parses a Basic header into principal and secret. Splits at the first colon, so a secret may
+/// contain colons (RFC 7617; Mesos rejects them).
 fn basic(header: &str) -> Option<(String, String)> {
     let (scheme, encoded) = header.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {
@@ -231,7 +231,7 @@ mod tests {
         let credentials = Credentials::parse(&text).unwrap();
         let strict =
             Authenticator::new(credentials, Required { readwrite: true, ..Required::default() });
-        // The second time each is remembered.
+        // The second round hits the cache.
         for _ in 0..2 {
             for (given, principal) in [
                 ("ops:s3:c", Some("ops")),

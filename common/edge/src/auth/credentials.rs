@@ -1,7 +1,6 @@
-//! Mesos' credential file, `{"credentials":[{"principal":"p","secret":"s"}]}`. A secret may stand
-//! there as a hash in PHC form, which this program makes and Mesos does not know. Plain ones are
-//! kept as digests, so that neither a debug print nor the time of a comparison tells about them.
-//! Next: `hashes.rs`.
+//! Mesos' credentials file, `{"credentials":[{"principal":"p","secret":"s"}]}`, extended to accept
+//! Argon2 hashes in PHC format. Plain secrets are kept only as SHA-256 digests, so neither debug
+//! output nor comparison timing leaks them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,44 +12,45 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq;
 use thiserror::Error;
 
-/// How a hash in PHC form begins; a plain secret cannot.
+/// Prefix of a PHC hash. A plain secret must not start with it.
 const HASHED: &str = "$argon2";
 
-/// Known principals with what is kept of their secrets.
+/// The known principals and their stored secrets.
 #[derive(Clone, Default)]
 pub struct Credentials(BTreeMap<Principal, Secret>);
 
-/// What is kept of a secret.
+/// The stored form of a secret.
 #[derive(Clone)]
 enum Secret {
     Digest(Digest),
-    /// Dear to compare with, on purpose.
+    /// An Argon2 hash, which is deliberately slow to verify.
     Hash(String),
 }
 
 pub(super) type Digest = [u8; 32];
 
-/// What the file says of a secret at once.
+/// The result of the cheap part of a credential check.
 pub(super) enum Checked<'a> {
     Right,
     Wrong,
-    /// It depends on this hash; without one nothing is right, and that takes as long.
+    /// The secret must be verified against `hash`. For an unknown principal, `is_own` is false and
+    /// another principal's hash is used, so the check fails but takes just as long.
     Hashed {
         hash: &'a str,
         is_own: bool,
     },
 }
 
-/// Why a text is no credential file.
+/// A malformed credentials file.
 #[derive(Debug, Error)]
 pub enum InvalidCredentials {
-    /// Not JSON, or not of this shape.
+    /// The file is not JSON of the expected shape.
     #[error("expected {{\"credentials\":[{{\"principal\":\"…\",\"secret\":\"…\"}}]}}, {0}")]
     Shape(#[source] serde_json::Error),
     /// A principal is the empty string.
-    #[error("expected a principal that is not empty in entry {0}")]
+    #[error("expected a non-empty principal in entry {0}")]
     EmptyPrincipal(usize),
-    /// What begins like a hash is none.
+    /// A secret has the hash prefix but is not a valid hash.
     #[error("expected a hash as `holdfast auth hash` prints it, or a plain secret, in entry {0}")]
     Hash(usize),
 }
@@ -66,16 +66,16 @@ struct Entry {
     secret: String,
 }
 
-/// Whether a text is a hash with its salt: something to compare with.
+/// Returns whether `text` is a complete PHC hash, with salt and output.
 fn is_hash(text: &str) -> bool {
     PasswordHash::new(text).is_ok_and(|hash| hash.salt.is_some() && hash.hash.is_some())
 }
 
 impl Credentials {
-    /// Reads Mesos' JSON form. Of two entries for a principal the later one holds, as in Mesos.
+    /// Parses the JSON. The last entry for a principal wins, as in Mesos.
     ///
     /// # Errors
-    /// Says where the text is not of that form; never quotes a secret.
+    /// Reports the position of the problem, and never quotes a secret.
     pub fn parse(text: &str) -> Result<Self, InvalidCredentials> {
         let file: File = serde_json::from_str(text).map_err(InvalidCredentials::Shape)?;
         let mut known = BTreeMap::new();
@@ -93,14 +93,14 @@ impl Credentials {
         Ok(Self(known))
     }
 
-    /// Whether nobody is known.
+    /// Returns whether there are no credentials.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Compares a secret, as far as that is cheap. Takes the same time for a wrong secret as for
-    /// an unknown principal.
+    /// Compares a secret in constant time if it is stored as a digest. Otherwise returns the hash
+    /// to verify, if any.
     pub(super) fn check(&self, principal: &Principal, presented: &Digest) -> Checked<'_> {
         let is_equal = |stored: &Digest| bool::from(presented.ct_eq(stored));
         let any_hash = || self.0.values().find_map(Secret::hash);

@@ -1,6 +1,5 @@
-//! Hashed secrets. To compare with a hash costs tens of milliseconds on purpose, so it is done on
-//! threads of its own and once for each secret: what came of it is remembered, and a caller who is
-//! known costs what a plain secret costs. Must not know where hashes stand. Next: `authn.rs`.
+//! Verifies hashed secrets. Argon2 deliberately takes tens of milliseconds, so verification runs on
+//! blocking threads and its result is cached: a known caller costs the same as with a plain secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,21 +13,21 @@ use tokio::sync::Semaphore;
 
 use super::credentials::Digest;
 
-/// Comparisons at one time: each takes 19 MiB and a processor.
+/// Maximum number of concurrent verifications. Each takes 19 MiB and one CPU.
 const COMPARISONS_MAX: usize = 2;
-/// Wrong secrets that are remembered: a program that keeps asking with one costs no more.
+/// Maximum number of cached failures. The cache makes retries with a wrong secret cheap.
 const WRONG_MAX: usize = 1_024;
 
-/// The hash of a secret as a credential file takes it.
+/// Hashes a secret in the format of the credentials file.
 #[must_use]
 pub fn hash(secret: &str) -> String {
     let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>());
-    let salt = salt.expect("16 bytes are a salt");
+    let salt = salt.expect("16 bytes is a valid salt length");
     let hashed = Argon2::default().hash_password(secret.as_bytes(), &salt);
-    hashed.expect("the default parameters are right").to_string()
+    hashed.expect("the default parameters are valid").to_string()
 }
 
-/// What came of comparisons so far.
+/// Verifies secrets against hashes and caches the results.
 #[derive(Debug, Clone)]
 pub(super) struct Comparisons(Arc<Known>);
 
@@ -47,7 +46,7 @@ impl Default for Comparisons {
 }
 
 impl Comparisons {
-    /// What an earlier comparison came to.
+    /// Returns the cached result for this principal and secret.
     pub(super) fn recall(&self, principal: &Principal, presented: &Digest) -> Option<bool> {
         let right = self.0.right.lock().get(principal).copied();
         if right.is_some_and(|right| right.ct_eq(presented).into()) {
@@ -56,17 +55,17 @@ impl Comparisons {
         self.0.wrong.lock().contains(&(principal.clone(), *presented)).then_some(false)
     }
 
-    /// Compares a secret with a hash. The secret of somebody who is not known is compared too, so
-    /// that the time does not tell who is.
+    /// Verifies a secret against a hash. Also runs for unknown principals, so that timing does not
+    /// reveal which principals exist.
     pub(super) async fn compare(
         &self,
         (principal, presented): (&Principal, &Digest),
         secret: String,
         (hash, is_own): (&str, bool),
     ) -> bool {
-        // It is never closed.
+        // The semaphore is never closed.
         let _turn = self.0.turns.acquire().await;
-        // Many calls of one caller may have waited together.
+        // Another request may have verified the same secret while this one waited.
         if let Some(known) = self.recall(principal, presented) {
             return known;
         }

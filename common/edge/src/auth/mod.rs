@@ -1,6 +1,14 @@
-//! Who is asking and what they may do: credentials, Basic authentication and the realms of spec
-//! §9.1, access control lists of §9.2. Must not know any endpoint. Reading order:
-//! `credentials.rs`, `hashes.rs`, `authn.rs`, `action.rs`, `acls.rs`, `authz.rs`, `viewer.rs`.
+//! Authentication and authorization, compatible with Mesos (see `docs/security.md`).
+//! `Authenticator` turns an `Authorization` header into a principal, and `Authorizer` checks that
+//! principal against the ACLs. Routes are defined elsewhere and choose their own realm and action.
+//!
+//! - `credentials.rs`: the credentials file
+//! - `hashes.rs`: verification of Argon2 hashes, with a cache
+//! - `authn.rs`: HTTP Basic authentication and realms
+//! - `action.rs`: the actions that ACLs can govern
+//! - `acls/`: parsing and matching of ACLs
+//! - `authz/`: the permissions that each request needs
+//! - `viewer.rs`: filtering of read responses
 
 mod acls;
 mod action;

@@ -1,6 +1,5 @@
-//! What one reader may see: roles, the resources reserved for them, operations on those,
-//! frameworks, tasks, executors, and flags (spec §9.2). Every read goes through it. Pure. Must not
-//! know in which form an answer goes out. Next: `../given.rs`.
+//! Decides which roles, resources, operations, frameworks, tasks, executors and flags a principal
+//! may view. Every read endpoint filters its response through it.
 
 use resources::operation::Operation;
 use resources::resource::Resource;
@@ -11,7 +10,7 @@ use resources::types::id::Principal;
 use super::action::Action;
 use super::authz::Authorizer;
 
-/// A reader with their rights.
+/// The view permissions of one principal.
 #[derive(Debug, Clone, Copy)]
 pub struct Viewer<'a> {
     authorizer: &'a Authorizer,
@@ -20,50 +19,50 @@ pub struct Viewer<'a> {
 }
 
 impl<'a> Viewer<'a> {
-    /// The rights of this principal.
+    /// Creates a viewer for `principal`.
     #[must_use]
     pub fn new(authorizer: &'a Authorizer, principal: Option<&'a Principal>) -> Self {
         Self { authorizer, principal, sees_every_role: authorizer.is_open(Action::ViewRole) }
     }
 
-    /// Who reads, where that is asked for.
+    /// Returns the authenticated principal, if any.
     #[must_use]
     pub const fn principal(&self) -> Option<&'a Principal> {
         self.principal
     }
 
-    /// Whether everybody may see everything, so that nothing has to be looked at.
+    /// Returns whether there are no ACLs, so that filtering can be skipped.
     #[must_use]
     pub fn is_unlimited(&self) -> bool {
         self.authorizer.is_absent()
     }
 
-    /// Whether the role itself may be seen.
+    /// Returns whether the role is visible.
     #[must_use]
     pub fn sees_role(&self, role: &str) -> bool {
         self.sees_every_role || self.may(Action::ViewRole, Some(role))
     }
 
-    /// Whether the quota of a role may be seen.
+    /// Returns whether the role's quota is visible.
     #[must_use]
     pub fn sees_quota(&self, role: &str) -> bool {
         self.may(Action::GetQuota, Some(role))
     }
 
-    /// Whether the maintenance schedule may be seen.
+    /// Returns whether the maintenance schedule is visible.
     #[must_use]
     pub fn sees_schedule(&self) -> bool {
         self.may(Action::GetMaintenanceSchedule, None)
     }
 
-    /// Whether it may be seen which machines drain and are down.
+    /// Returns whether the lists of draining and down machines are visible.
     #[must_use]
     pub fn sees_maintenance(&self) -> bool {
         self.may(Action::GetMaintenanceStatus, None)
     }
 
-    /// Whether a resource may be seen: every role of its reservations, and the one it is
-    /// allocated to.
+    /// Returns whether a resource is visible: all its reservation roles and its allocation role
+    /// must be.
     #[must_use]
     pub fn sees(&self, resource: &Resource) -> bool {
         let reserved = resource.reservations.iter().map(|level| &level.role);
@@ -73,7 +72,7 @@ impl<'a> Viewer<'a> {
                 .all(|role| self.sees_role(role.as_str()))
     }
 
-    /// What of these may be seen.
+    /// Returns the visible subset of `resources`.
     #[must_use]
     pub fn visible(&self, resources: &Resources) -> Resources {
         match self.sees_every_role {
@@ -82,69 +81,70 @@ impl<'a> Viewer<'a> {
         }
     }
 
-    /// Whether an operation may be seen: everything that it takes and everything that it makes.
+    /// Returns whether an operation is visible: all resources that it consumes and produces must
+    /// be.
     #[must_use]
     pub fn sees_operation(&self, operation: &Operation) -> bool {
         self.sees_every_role
             || operation.consumed().iter().chain(&operation.converted()).all(|r| self.sees(r))
     }
 
-    /// Whether a framework may be seen: who runs its tasks decides.
+    /// Returns whether a framework is visible, based on its user.
     #[must_use]
     pub fn sees_framework(&self, framework: &FrameworkInfo) -> bool {
         self.may(Action::ViewFramework, Some(&framework.user))
     }
 
-    /// Whether every task may be seen, so that nothing has to be known of one.
+    /// Returns whether all tasks are visible, so that per-task checks can be skipped.
     #[must_use]
     pub fn sees_every_task(&self) -> bool {
         self.authorizer.is_open(Action::ViewTask)
     }
 
-    /// Whether a task may be seen that runs as `user`, or as its framework when it does not say.
+    /// Returns whether a task that runs as `user` (by default the framework's user) is visible.
     #[must_use]
     pub fn sees_task(&self, framework: &FrameworkInfo, user: Option<&str>) -> bool {
         self.may(Action::ViewTask, Some(user.unwrap_or(&framework.user)))
     }
 
-    /// Whether every executor may be seen, so that nothing has to be known of one.
+    /// Returns whether all executors are visible, so that per-executor checks can be skipped.
     #[must_use]
     pub fn sees_every_executor(&self) -> bool {
         self.authorizer.is_open(Action::ViewExecutor)
     }
 
-    /// Whether an executor may be seen that runs as `user`, or as its framework when it does not
-    /// say.
+    /// Returns whether an executor that runs as `user` (by default the framework's user) is
+    /// visible.
     #[must_use]
     pub fn sees_executor(&self, framework: &FrameworkInfo, user: Option<&str>) -> bool {
         self.may(Action::ViewExecutor, Some(user.unwrap_or(&framework.user)))
     }
 
-    /// Whether this program's flags may be seen.
+    /// Returns whether the flags of the process are visible.
     #[must_use]
     pub fn sees_flags(&self) -> bool {
         self.may(Action::ViewFlags, None)
     }
 
-    /// Whether the log of this program may be read.
+    /// Returns whether the principal may read the process log.
     #[must_use]
     pub fn reads_log(&self) -> bool {
         self.may(Action::AccessMesosLog, None)
     }
 
-    /// Whether it may be set how much this program logs.
+    /// Returns whether the principal may change the log level.
     #[must_use]
     pub fn sets_log_level(&self) -> bool {
         self.may(Action::SetLogLevel, None)
     }
 
-    /// Whether the endpoint of this path may be read.
+    /// Returns whether the principal may read the endpoint at `path`.
     #[must_use]
     pub fn reads(&self, path: &str) -> bool {
         self.may(Action::GetEndpoint, Some(path))
     }
 
-    /// Whether the lists grant them this; no object is any.
+    /// Returns whether the ACLs permit the action. An `object` of `None` means any object.
     #[must_use]
     pub fn may(&self, action: Action, object: Option<&str>) -> bool {
         self.authorizer.may(self.principal, action, object)

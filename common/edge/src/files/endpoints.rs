@@ -1,5 +1,4 @@
-//! `/files/browse`, `/files/read`, `/files/download` and `/files/debug`, as Mesos answers them.
-//! Must not know how an answer goes out. Next: `../verbosity.rs`.
+//! `/files/browse`, `/files/read`, `/files/download` and `/files/debug`, compatible with Mesos.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,35 +14,35 @@ use tokio_util::io::ReaderStream;
 
 use super::{FileError, Files};
 
-/// How much of a file is sent at a time.
+/// Chunk size of a download.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// One of the endpoints.
+/// A `/files/*` endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Endpoint {
-    /// The entries of a folder.
+    /// Lists a directory.
     Browse,
-    /// A part of a file.
+    /// Reads part of a file.
     Read,
-    /// A whole file.
+    /// Downloads a whole file.
     Download,
-    /// What is shown, and where it is.
+    /// Lists the virtual paths and their locations on disk.
     Debug,
 }
 
-/// What one of them answers.
+/// The response of a `/files/*` endpoint.
 #[derive(Debug)]
 pub enum Found {
-    /// This, as JSON.
+    /// A JSON body.
     Value(Value),
-    /// A whole file.
+    /// A streamed download.
     File(Response),
 }
 
-/// Looks for what a query asks. Touches the disk: not for a thread that has to be quick.
+/// Serves a `/files/*` query. Blocks on disk I/O, so it must not run on an async worker.
 ///
 /// # Errors
-/// When it is not there, not for whoever asks, or no question.
+/// Fails if the file is missing, access is denied or the query is malformed.
 pub fn look(
     files: &Files,
     endpoint: Endpoint,
@@ -60,7 +59,7 @@ pub fn look(
         Endpoint::Browse => files.list(path?)?.iter().map(entry).collect(),
         Endpoint::Read => {
             let (offset, length) = (number(query, "offset")?, number(query, "length")?);
-            // Without an offset only the size is told, in its place.
+            // Without an offset, `offset` in the response holds the file size, as in Mesos.
             let part = files.read(path?, offset.unwrap_or(u64::MAX), length)?;
             let data = String::from_utf8_lossy(&part.data);
             json!({"offset": offset.unwrap_or(part.size), "data": data})
@@ -73,7 +72,7 @@ pub fn look(
     }))
 }
 
-/// A number of the query. None where it is absent or -1.
+/// Parses a numeric parameter. Returns `None` if it is absent or -1.
 fn number(query: &BTreeMap<String, String>, name: &str) -> Result<Option<u64>, FileError> {
     match query.get(name).map(String::as_str) {
         None | Some("-1") => Ok(None),
@@ -84,7 +83,7 @@ fn number(query: &BTreeMap<String, String>, name: &str) -> Result<Option<u64>, F
     }
 }
 
-/// As `ls` shows it.
+/// Formats a directory entry with the fields of `ls -l`.
 fn entry(info: &FileInfo) -> Value {
     let seconds = info.mtime.as_ref().map_or(0, |mtime| mtime.nanoseconds / 1_000_000_000);
     json!({
@@ -98,7 +97,7 @@ fn entry(info: &FileInfo) -> Value {
     })
 }
 
-/// `drwxr-xr-x`.
+/// Formats mode bits like `drwxr-xr-x`.
 fn mode(bits: u32) -> String {
     let kind = match bits & 0o170_000 {
         0o040_000 => 'd',
@@ -114,7 +113,7 @@ fn mode(bits: u32) -> String {
     std::iter::once(kind).chain(rights).collect()
 }
 
-/// The file as it is now, piece by piece: it may be as large as the disk.
+/// Streams the file up to its current size. It may be too large to buffer.
 fn download(path: &str, file: File, size: u64) -> Response {
     let file = tokio::fs::File::from_std(file).take(size);
     let mut response =

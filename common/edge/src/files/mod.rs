@@ -1,6 +1,9 @@
-//! Files that are shown: folders and files under names, and nothing beside them. A path is judged
-//! by where it really leads, and that very file is read then: no `..`, no link, and no link that is
-//! put there a moment later leads out. Must not know who asks. Next: `files/endpoints.rs`.
+//! Serves files and directories that are attached under virtual paths. `endpoints.rs` implements
+//! the HTTP endpoints.
+//!
+//! A path is first opened with `O_PATH`, then its real location is checked, and then that same
+//! descriptor is read. Neither `..`, a symlink, nor a symlink swapped in after the check can
+//! escape.
 
 mod endpoints;
 
@@ -16,66 +19,66 @@ use thiserror::Error;
 
 pub use self::endpoints::{Endpoint, Found, look};
 
-/// Most bytes of one read, as in Mesos: sixteen pages.
+/// Maximum size of one read: 16 pages, as in Mesos.
 pub const READ_BYTES_MAX: u64 = 16 * 4096;
-/// Most entries of one folder that are listed.
+/// Maximum number of entries in a directory listing.
 const ENTRIES_MAX: usize = 10_000;
 
-/// Something that is shown under a name.
+/// A file or directory attached under a virtual path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
-    /// How it is asked for.
+    /// The virtual path.
     pub name: String,
-    /// Where it is.
+    /// The path on disk.
     pub place: PathBuf,
-    /// Where links in there may lead: a volume lies outside the sandbox that it appears in.
+    /// Further allowed symlink targets. A volume is stored outside the sandbox that links to it.
     pub linked: Vec<PathBuf>,
-    /// Whether it is for whoever asks.
+    /// Whether the caller is authorized to read it.
     pub is_permitted: bool,
 }
 
-/// All that is shown.
+/// The files that one request can access.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Files {
-    /// Under their names.
+    /// The attached files and directories.
     pub shown: Vec<Shown>,
 }
 
-/// Why there is nothing to show.
+/// A failed file request.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum FileError {
-    /// There is no such file, or it is not shown.
+    /// The file does not exist or is outside the attached paths.
     #[error("No such file or directory")]
     NotFound,
-    /// It is not for whoever asks.
-    #[error("These files are not for everybody to read")]
+    /// The caller is not authorized.
+    #[error("Not authorized to read these files")]
     Forbidden,
-    /// It is not what was asked for, or the question is none.
+    /// The request is malformed, or the file has the wrong type.
     #[error("{0}")]
     Invalid(&'static str),
 }
 
-/// A part of a file.
+/// The result of a ranged read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
     /// Size of the whole file.
     pub size: u64,
-    /// The bytes.
+    /// The bytes that were read.
     pub data: Vec<u8>,
 }
 
-/// A file or folder that may be shown. It is not open: that alone could set a device off, or free
-/// a process that waits at the other end of a pipe.
+/// An `O_PATH` handle to an allowed file. Really opening it could trigger a device or unblock a
+/// process at the other end of a FIFO.
 struct Place {
     file: File,
     metadata: Metadata,
 }
 
 impl Files {
-    /// The entries of a folder, by name.
+    /// Lists a directory, sorted by name.
     ///
     /// # Errors
-    /// When there is no such folder.
+    /// Fails if the path is not an accessible directory.
     pub fn list(&self, path: &str) -> Result<Vec<FileInfo>, FileError> {
         let place = self.resolve(path)?;
         if !place.metadata.is_dir() {
@@ -86,7 +89,7 @@ impl Files {
         let entries = entries.take(ENTRIES_MAX).filter_map(|entry| {
             let entry = entry.ok()?;
             let name = format!("{base}/{}", entry.file_name().to_string_lossy());
-            // Of a link that leads out of what is shown the link itself is told of.
+            // Symlinks are not followed, since they may point outside the attached paths.
             Some(info(name, &entry.metadata().ok()?))
         });
         let mut entries: Vec<FileInfo> = entries.collect();
@@ -94,10 +97,10 @@ impl Files {
         Ok(entries)
     }
 
-    /// A part of a file, at most [`READ_BYTES_MAX`] long; nothing behind its end.
+    /// Reads up to [`READ_BYTES_MAX`] bytes. Returns no data past the end of the file.
     ///
     /// # Errors
-    /// When there is no such file.
+    /// Fails if the path is not an accessible regular file.
     pub fn read(&self, path: &str, offset: u64, length: Option<u64>) -> Result<Part, FileError> {
         let (file, size) = self.open(path)?;
         let length = length.unwrap_or(READ_BYTES_MAX).min(READ_BYTES_MAX);
@@ -116,10 +119,10 @@ impl Files {
         Ok(Part { size, data })
     }
 
-    /// A whole file, to be read by the caller, and its size.
+    /// Opens a file and returns it with its size.
     ///
     /// # Errors
-    /// When there is no such file.
+    /// Fails if the path is not an accessible regular file.
     pub fn open(&self, path: &str) -> Result<(File, u64), FileError> {
         let place = self.resolve(path)?;
         if place.metadata.is_dir() {
@@ -150,7 +153,8 @@ impl Files {
         Ok(Place { file, metadata })
     }
 
-    /// The longest name that the path begins with in whole segments, and what follows it.
+    /// Returns the attachment with the longest prefix of `path` in whole segments, and the
+    /// remainder.
     fn find<'p>(&self, path: &'p str) -> Option<(&Shown, &'p str)> {
         let path = path.trim_end_matches('/');
         let begins = self.shown.iter().filter_map(|shown| {
@@ -162,7 +166,7 @@ impl Files {
     }
 }
 
-/// This very file, whatever has its name by now.
+/// Returns a path to this exact open file, even if it has since been renamed or replaced.
 fn own_path(file: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }

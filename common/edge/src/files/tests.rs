@@ -1,4 +1,4 @@
-//! What is shown of real folders, and what never is.
+//! Tests of file access and path confinement on real directories.
 
 use std::os::unix::fs::symlink;
 
@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// A sandbox with a file, a folder, a volume and links that lead out; a secret beside it.
+/// Creates a sandbox with a file, a directory, a volume and escaping symlinks, next to a secret.
 fn sandbox() -> (TempDir, Files) {
     let folder = tempfile::tempdir().unwrap();
     let at = |path: &str| folder.path().join(path);
@@ -44,7 +44,7 @@ fn parts_of_files() {
     assert_eq!(read(6, Some(3)), part("wor"));
     assert_eq!(read(11, None), part(""));
     assert_eq!(read(u64::MAX, Some(u64::MAX)), part(""));
-    assert_eq!(text(&files, "/sandbox/data/data").unwrap(), "kept", "a volume in its place");
+    assert_eq!(text(&files, "/sandbox/data/data").unwrap(), "kept", "a linked volume is readable");
     assert_eq!(files.open("/sandbox/deep/a").unwrap().1, 1);
 }
 
@@ -92,14 +92,16 @@ fn what_is_not_for_the_asker() {
         assert_eq!(files.list(path), Err(FileError::Forbidden), "{path}");
     }
     let look = |endpoint, query| look(&files, endpoint, &crate::form::parse(query).unwrap());
-    let Ok(Found::Value(places)) = look(Endpoint::Debug, "") else { panic!("it tells places") };
+    let Ok(Found::Value(places)) = look(Endpoint::Debug, "") else {
+        panic!("expected a JSON response")
+    };
     let names: Vec<&String> = places.as_object().unwrap().keys().collect();
     assert_eq!(names, ["/sandbox"]);
     let refused = look(Endpoint::Download, "path=/other/stdout");
     assert_eq!(refused.err(), Some(FileError::Forbidden));
 }
 
-/// To open a pipe would wait for its other end, or end somebody's waiting.
+/// Opening a FIFO would block, or unblock the process at its other end.
 #[test]
 fn only_files_and_folders_are_opened() {
     let (folder, files) = sandbox();

@@ -1,5 +1,5 @@
-//! Capabilities of agents and frameworks: what each declares it can cope with (spec §1.9.1).
-//! Which operation needs which is in `validate.rs`.
+//! The capabilities that agents and frameworks declare. `operation/rules.rs` checks which
+//! operations need them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::types::truncate;
 
-/// A name that stands for no capability here.
+/// An unknown capability name.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("'{}' is no capability", truncate::text(.0))]
 pub struct UnknownCapability(pub String);
@@ -26,10 +26,10 @@ macro_rules! capabilities {
         }
 
         impl $name {
-            /// All of them, in the order of their numbers on the wire.
+            /// All capabilities, ordered by protobuf number.
             pub const ALL: &'static [Self] = &[$(Self::$variant),*];
 
-            /// Its name on the wire.
+            /// Returns the protobuf name.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
@@ -64,9 +64,9 @@ macro_rules! capabilities {
 }
 
 capabilities! {
-    /// What an agent can cope with (`AgentInfo.Capability`). Ours have all of them.
+    /// `AgentInfo.Capability`. Holdfast agents have all of them.
     AgentCapability {
-        /// Its resources are allocated to roles.
+        /// Resources carry an allocation role.
         MultiRole = "MULTI_ROLE",
         /// Roles with a `/`.
         HierarchicalRole = "HIERARCHICAL_ROLE",
@@ -86,7 +86,7 @@ capabilities! {
 }
 
 capabilities! {
-    /// What a framework can cope with (`FrameworkInfo.Capability`).
+    /// `FrameworkInfo.Capability`.
     FrameworkCapability {
         /// Offers of revocable resources.
         RevocableResources = "REVOCABLE_RESOURCES",
@@ -96,7 +96,7 @@ capabilities! {
         GpuResources = "GPU_RESOURCES",
         /// Offers of shared volumes.
         SharedResources = "SHARED_RESOURCES",
-        /// The task states beyond TASK_LOST.
+        /// The task states that replace TASK_LOST.
         PartitionAware = "PARTITION_AWARE",
         /// Several roles.
         MultiRole = "MULTI_ROLE",

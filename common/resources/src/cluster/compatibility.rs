@@ -1,5 +1,5 @@
-//! Whether an agent may keep its id over a restart with other flags, under the `additive`
-//! policy (spec §7.5). Pure comparison; what follows from it is the agent's.
+//! Checks whether an agent that restarts with different resources or attributes may keep its id
+//! under the `additive` reconfiguration policy.
 
 use thiserror::Error;
 
@@ -7,21 +7,21 @@ use crate::cluster::message::{Attribute, AttributeValue};
 use crate::resource::Resource;
 use crate::set::Resources;
 
-/// What an agent no longer has.
+/// A configuration change that is not additive.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Incompatibility {
-    /// A resource shrank or went.
+    /// A resource shrank or was removed.
     #[error("resource {0} is no longer declared in full")]
     Resource(Box<Resource>),
-    /// An attribute changed or went.
+    /// An attribute changed or was removed.
     #[error("attribute '{0}' changed or is gone")]
     Attribute(String),
 }
 
-/// Every old resource must still be there with the same metadata and at least its value.
+/// Checks that every old resource remains, with the same metadata and at least its old value.
 ///
 /// # Errors
-/// The first that is not.
+/// Returns the first resource that does not.
 pub fn additive_resources(old: &Resources, new: &Resources) -> Result<(), Incompatibility> {
     match old.iter().find(|resource| !new.contains_one(resource)) {
         Some(lost) => Err(Incompatibility::Resource(Box::new(lost.clone()))),
@@ -29,10 +29,10 @@ pub fn additive_resources(old: &Resources, new: &Resources) -> Result<(), Incomp
     }
 }
 
-/// Every old attribute must still be there: scalars and texts equal, ranges not smaller.
+/// Checks that every old attribute remains: scalars and texts unchanged, ranges no smaller.
 ///
 /// # Errors
-/// The first that is not.
+/// Returns the first attribute that does not.
 pub fn additive_attributes(old: &[Attribute], new: &[Attribute]) -> Result<(), Incompatibility> {
     let kept = |old: &&Attribute| {
         new.iter().any(|new| new.name == old.name && is_kept(&old.value, &new.value))
@@ -52,7 +52,7 @@ fn is_kept(old: &AttributeValue, new: &AttributeValue) -> bool {
     }
 }
 
-/// Whether two lists of attributes hold the same, in any order.
+/// Returns whether two attribute lists are equal, ignoring order.
 #[must_use]
 pub fn equal_attributes(left: &[Attribute], right: &[Attribute]) -> bool {
     let sorted = |list: &[Attribute]| {

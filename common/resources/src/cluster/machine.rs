@@ -1,5 +1,4 @@
-//! Machines, and the times at which they are out of service (spec §5.2, maintenance). Must not
-//! know agents. Next: `message.rs`.
+//! Machines and their maintenance windows.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
@@ -10,63 +9,63 @@ use thiserror::Error;
 
 use crate::types::truncate;
 
-/// A machine by its host name, its address, or both.
+/// Identifies a machine by host name, IP address or both.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MachineId {
-    /// In small letters: host names compare without case.
+    /// Lowercased, because host names are case-insensitive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hostname: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ip: Option<Ipv4Addr>,
 }
 
-/// When machines are out of service.
+/// A period during which machines are out of service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unavailability {
-    /// From when on: wall time in nanoseconds since 1970.
+    /// Start, in nanoseconds since the Unix epoch.
     pub start_ns: i64,
-    /// How long, in nanoseconds; none for ever.
+    /// Length in nanoseconds. `None` means indefinitely.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration_ns: Option<i64>,
 }
 
-/// Machines that are out of service together.
+/// A maintenance window.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Window {
-    /// Which.
+    /// The affected machines.
     pub machines: Vec<MachineId>,
-    /// When.
+    /// The period of the maintenance.
     pub unavailability: Unavailability,
 }
 
-/// Why a schedule, or a list of machines, means nothing.
+/// An invalid maintenance schedule or machine list.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidSchedule {
     /// Neither a host name nor an address.
     #[error("a machine has neither 'hostname' nor 'ip'")]
     Nameless,
-    /// No IPv4 address.
+    /// The address is not valid IPv4.
     #[error("'{}' is no IPv4 address of a machine", truncate::text(.0))]
     Ip(String),
-    /// A host name with a character that none has.
+    /// The host name is too long, or contains whitespace or a control character.
     #[error("'{}' is no host name of a machine", truncate::text(.0))]
     Hostname(String),
-    /// No machine at all.
+    /// The machine list is empty.
     #[error("a list of machines is empty")]
     Empty,
-    /// One machine in two places.
+    /// A machine is listed twice.
     #[error("machine {0} stands there twice")]
     Twice(MachineId),
-    /// It ends before it begins.
+    /// The duration is negative.
     #[error("a duration of {0} ns is negative")]
     Negative(i64),
 }
 
 impl MachineId {
-    /// A machine as it is written; empty texts are none.
+    /// Parses a machine id. Empty strings count as unset.
     ///
     /// # Errors
-    /// When it has neither name nor address, or one of a wrong form.
+    /// Fails if both parts are unset or one is malformed.
     pub fn parse(hostname: Option<&str>, ip: Option<&str>) -> Result<Self, InvalidSchedule> {
         let hostname = hostname.filter(|name| !name.is_empty());
         let ip = ip.filter(|ip| !ip.is_empty());
@@ -80,18 +79,18 @@ impl MachineId {
         }
         Ok(Self { hostname, ip })
     }
-    /// Its host name.
+    /// Returns the lowercased host name.
     #[must_use]
     pub fn hostname(&self) -> Option<&str> {
         self.hostname.as_deref()
     }
-    /// Its address.
+    /// Returns the IP address.
     #[must_use]
     pub const fn ip(&self) -> Option<Ipv4Addr> {
         self.ip
     }
-    /// Whether an agent of this name at this host is on it: whatever is said of the machine must
-    /// be so.
+    /// Returns whether an agent with this host name and address runs on the machine. Every field
+    /// that is set must match.
     #[must_use]
     pub fn has(&self, hostname: &str, host: &str) -> bool {
         let is_named = |name: &String| *name == hostname.to_lowercase();
@@ -99,8 +98,8 @@ impl MachineId {
         self.hostname.as_ref().is_none_or(is_named) && self.ip.is_none_or(is_there)
     }
 
-    /// The ids for which [`Self::has`] is true of this agent, in ascending order. Looking these up
-    /// in a set replaces a scan of all scheduled machines.
+    /// Returns the ids for which [`Self::matches_agent`] is true, in ascending order. Looking these
+    /// up in a set replaces a scan of all scheduled machines.
     pub fn of_agent(hostname: &str, host: &str) -> impl Iterator<Item = Self> + use<> {
         let (hostname, ip) = (Some(hostname.to_lowercase()), host.parse().ok());
         let by_ip = ip.map(|_| Self { hostname: None, ip });
@@ -124,10 +123,10 @@ impl fmt::Display for MachineId {
     }
 }
 
-/// Whether a list names each machine once, and at least one.
+/// Checks that a machine list is non-empty and has no duplicates.
 ///
 /// # Errors
-/// What is wrong first.
+/// Returns the first violation.
 pub fn check_machines(machines: &[MachineId]) -> Result<(), InvalidSchedule> {
     let mut seen = BTreeSet::new();
     if machines.is_empty() {
@@ -139,11 +138,10 @@ pub fn check_machines(machines: &[MachineId]) -> Result<(), InvalidSchedule> {
     }
 }
 
-/// The rules that a schedule keeps by itself: no empty window, no machine twice, no negative
-/// duration.
+/// Checks that a schedule has no empty window, duplicate machine or negative duration.
 ///
 /// # Errors
-/// The first rule that is broken.
+/// Returns the first violation.
 pub fn check_schedule(windows: &[Window]) -> Result<(), InvalidSchedule> {
     let mut seen = BTreeSet::new();
     for window in windows {

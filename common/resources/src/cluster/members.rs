@@ -1,5 +1,5 @@
-//! Changes of who the masters are, and why one does not come about: what consensus carries out and
-//! the state keeps on record. A wire format: variants are only added. Next: `message.rs`.
+//! Raft membership changes and their errors. These types are serialized into the log and sent
+//! between masters, so variants may only be added.
 
 use std::fmt;
 
@@ -8,38 +8,38 @@ use thiserror::Error;
 
 use crate::types::id::MasterId;
 
-/// A change of the members.
+/// A change to the Raft membership or leadership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
-    /// Take a master in as a learner.
+    /// Adds a master as a learner.
     Add {
-        /// Its number.
+        /// The id of the new master.
         id: MasterId,
         /// Its peer address.
         peer: String,
     },
-    /// Make a learner that has caught up a voter.
+    /// Promotes a caught-up learner to voter.
     Promote {
-        /// Its number.
+        /// The learner to promote.
         id: MasterId,
     },
-    /// Let a member go.
+    /// Removes a member.
     Remove {
-        /// Its number.
+        /// The member to remove.
         id: MasterId,
     },
-    /// Put a master in the place of another.
+    /// Replaces one master with another.
     Replace {
-        /// Who goes.
+        /// The member to remove.
         old: MasterId,
-        /// Who comes.
+        /// The master to add.
         new: MasterId,
-        /// The peer address of who comes.
+        /// The peer address of the new master.
         peer: String,
     },
-    /// Give leadership to another voter.
+    /// Transfers leadership to another voter.
     TransferLeader {
-        /// To whom; to the one with the longest log when none.
+        /// The target, or `None` for the voter with the longest log.
         to: Option<MasterId>,
     },
 }
@@ -62,7 +62,7 @@ impl fmt::Display for MemberChange {
 }
 
 impl MemberChange {
-    /// The member that it lets go, or moves to another address.
+    /// Returns the member that is removed or moved to another address.
     pub const fn leaver(&self) -> Option<MasterId> {
         match self {
             Self::Remove { id } | Self::Replace { old: id, .. } => Some(*id),
@@ -71,16 +71,16 @@ impl MemberChange {
     }
 }
 
-/// Why a membership did not change. All but `Unknown` say that this call changed nothing.
+/// A failed membership change. Every variant except `Unknown` guarantees that nothing changed.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum MembershipError {
-    /// Another node leads and has to be asked.
+    /// This node is not the leader.
     #[error("this master does not lead")]
     NotLeader {
         /// The leader, if one is known.
         leader: Option<MasterId>,
     },
-    /// Another change is under way, or the leader is too new to begin one.
+    /// Another change is in progress, or the leader was elected too recently to start one.
     #[error("another change of the members is in progress")]
     InProgress,
     /// There is no such member.
@@ -89,7 +89,7 @@ pub enum MembershipError {
         /// The node.
         id: MasterId,
     },
-    /// It is a member at another address.
+    /// The master is already a member, at a different address.
     #[error("master {id} is a member at {address} already")]
     AlreadyMember {
         /// The member.
@@ -105,45 +105,45 @@ pub enum MembershipError {
         /// The address.
         address: String,
     },
-    /// Nobody answers at the address.
+    /// The master cannot be reached at the address.
     #[error("master {id} does not answer at {address}: {reason}")]
     Unreachable {
         /// The node.
         id: MasterId,
         /// The address.
         address: String,
-        /// What happened.
+        /// The connection error.
         reason: String,
     },
-    /// Whoever answers at the address cannot be that member.
+    /// The process at the address cannot join as this member.
     #[error("master {id} at {address} is refused: {reason}")]
     Refused {
         /// The node.
         id: MasterId,
         /// The address.
         address: String,
-        /// Why.
+        /// The reason for the rejection.
         reason: String,
     },
-    /// The learner lacks entries or does not answer.
+    /// The learner lags behind or does not respond.
     #[error(
         "master {id} has not caught up: it lacks {lag} entries, at most {limit} may be missing"
     )]
     NotCaughtUp {
         /// The learner.
         id: MasterId,
-        /// Entries that it lacks.
+        /// Number of missing entries.
         lag: u64,
-        /// Entries that it may lack.
+        /// Maximum allowed lag, in entries.
         limit: u64,
     },
-    /// The learner has caught up once, but was not heard of for the longest election timeout.
+    /// The learner caught up, but has since been silent for the maximum election timeout.
     #[error("master {id} does not answer")]
     NotAnswering {
         /// The learner.
         id: MasterId,
     },
-    /// Too few of the remaining voters answer.
+    /// Too few of the remaining voters are reachable.
     #[error(
         "this would lose the quorum: {answering} of {voters} voters would answer, {needed} are \
          needed"
@@ -151,31 +151,30 @@ pub enum MembershipError {
     QuorumLost {
         /// Voters after the change.
         voters: usize,
-        /// How many of them answer.
+        /// Number of reachable voters.
         answering: usize,
-        /// How many must.
+        /// Quorum size.
         needed: usize,
     },
-    /// The consensus library refuses.
+    /// The Raft library rejected the change.
     #[error("the members cannot be changed: {reason}")]
     Impossible {
-        /// What it says.
+        /// The library's error message.
         reason: String,
     },
-    /// No quorum answers the leader.
+    /// The leader cannot reach a quorum.
     #[error("no quorum of masters answers")]
     NoQuorum,
     /// This node is stopping or stopped.
     #[error("this master is stopping")]
     Stopped,
-    /// The change may or may not take effect; the members tell.
+    /// The change may or may not take effect. Check the member list.
     #[error("the outcome is not known")]
     Unknown,
 }
 
 impl MembershipError {
-    /// Whether the same call may succeed later or elsewhere. All calls may be repeated without
-    /// harm.
+    /// Returns whether the call may succeed later or on another node. Retrying is always safe.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {

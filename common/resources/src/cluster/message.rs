@@ -1,5 +1,5 @@
-//! What master and agent tell each other, as domain values (architecture §4, agents and
-//! orders). The wire form is `holdfast/agent.proto`; sessions and sockets are elsewhere.
+//! The messages between master and agent, as domain types. Their wire format is in
+//! `holdfast/agent.proto`; `docs/reference/agents.md` describes the protocol.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,13 +18,13 @@ use crate::types::id::{
 };
 use crate::types::raw_message::Opaque;
 
-/// Who speaks for the cluster. Compared in the order of its fields; an agent refuses a lower
-/// one, and stores a higher one before it acts on the session's first message.
+/// A fencing token that identifies a leader, compared field by field. An agent rejects a lower
+/// fence, and persists a higher one before it acts on the session's first message.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Fence {
-    /// Never differs: an agent of another cluster is refused, not fenced.
+    /// Always equal in comparisons: an agent of another cluster is rejected before fencing.
     pub cluster_id: ClusterId,
-    /// Raised by a restore from a backup.
+    /// Incremented by each restore from backup.
     pub incarnation: Incarnation,
     /// The leader's term.
     pub term: Term,
@@ -36,41 +36,41 @@ impl fmt::Display for Fence {
     }
 }
 
-/// An instruction to one agent. `seq` is dense per agent.
+/// An operation for one agent to execute. Sequence numbers have no gaps per agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// Its number.
+    /// The sequence number.
     pub seq: Seq,
-    /// The operation it carries out.
+    /// The id of the operation.
     pub operation_id: OperationId,
-    /// What to do.
+    /// The operation to execute.
     pub operation: Operation,
 }
 
-/// How an order ended on its agent. Only CREATE may fail there.
+/// The result of an order. Only CREATE can fail on the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Checkpointed and done.
+    /// Executed and checkpointed.
     Finished,
-    /// Not done; nothing on the disk changed.
+    /// Failed without changing the disk.
     Failed {
-        /// The agent's words.
+        /// The agent's error message.
         reason: String,
     },
 }
 
-/// An order that the agent has carried out and the master has not acknowledged.
+/// An order that the agent has executed and the master has not yet acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settled {
-    /// The order's number.
+    /// The order's sequence number.
     pub seq: Seq,
-    /// The operation it belonged to.
+    /// The id of its operation.
     pub operation_id: OperationId,
-    /// How it ended.
+    /// The result.
     pub outcome: Outcome,
 }
 
-/// What an agent says of itself; changes only at its restart.
+/// An agent's self-description. It changes only on restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentInfo {
     /// Name shown to users and frameworks.
@@ -83,20 +83,20 @@ pub struct AgentInfo {
     pub version: String,
     /// Attributes for placement.
     pub attributes: Vec<Attribute>,
-    /// Resources of the command line, without reservations by operation and volumes.
+    /// The resources from the command line, without dynamic reservations or volumes.
     pub resources: Arc<[Resource]>,
 }
 
 /// One attribute of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Attribute {
-    /// Its name.
+    /// The attribute name.
     pub name: String,
-    /// Its value.
+    /// The attribute value.
     pub value: AttributeValue,
 }
 
-/// Values that an attribute can have.
+/// The value of an agent attribute.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AttributeValue {
     /// A number.
@@ -107,128 +107,128 @@ pub enum AttributeValue {
     Text(String),
 }
 
-/// First message of a session: who the agent is and how far it got. Idempotent on
+/// The first message of a session: the agent's identity and progress. Idempotent on
 /// `checkpoint_id`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
-    /// Whose reservations and volumes these are.
+    /// Identifies the work directory, which owns the reservations and volumes.
     pub checkpoint_id: CheckpointId,
-    /// Raised at each start of the agent: tells a restart from a cloned disk.
+    /// Incremented at each agent start. Distinguishes a restart from a cloned disk.
     pub boot_counter: u64,
-    /// The id it was given before.
+    /// The previously assigned agent id, if any.
     pub agent_id: Option<AgentId>,
     /// The highest fence it has stored.
     pub fence: Option<Fence>,
-    /// What it says of itself.
+    /// The agent's self-description.
     pub info: AgentInfo,
-    /// Last order carried out.
+    /// The last executed order.
     pub applied_seq: Seq,
-    /// `Resources::told_digest` of its total at `applied_seq`.
+    /// `Resources::reported_digest` of the agent's total at `applied_seq`.
     pub resources_digest: u128,
-    /// Outcomes not acknowledged yet, ascending.
+    /// Unacknowledged results, in ascending order.
     pub settled: Vec<Settled>,
-    /// Volumes whose directory is missing or not the one that was made.
+    /// Volumes whose directory is missing or has been replaced.
     pub unavailable: Vec<Resource>,
-    /// Tasks that run, or ended and are not acknowledged, by framework and task.
+    /// Running tasks and unacknowledged terminal tasks, sorted by framework and task id.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tasks: Vec<TaskReport>,
-    /// Executors that run, ascending.
+    /// Running executors, in ascending order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub executors: Vec<ExecutorName>,
-    /// A random number that tells this process from one started on a copy of its work directory.
-    /// Only the leader needs it, so it is not logged. Older agents send none.
+    /// A random number that distinguishes this process from one started on a copy of its work
+    /// directory. Only the leader needs it, so it is not logged. Older agents send none.
     #[serde(skip)]
     pub process_nonce: Option<u64>,
 }
 
-/// Agent to master.
+/// A message from an agent to the master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AgentMessage {
     /// Opens the session.
     Register(Box<Registration>),
     /// Orders up to `upto` are durable; those in `exceptions` failed.
     Report {
-        /// Cumulative.
+        /// The last durable order; covers all earlier ones.
         upto: Seq,
-        /// Failed ones since the last acknowledgement.
+        /// Orders that failed since the last acknowledgement, with their errors.
         exceptions: BTreeMap<Seq, String>,
     },
-    /// A gap was seen: send again from here.
+    /// Requests retransmission after a gap in the sequence.
     Resend {
         /// First missing order.
         from: Seq,
     },
-    /// The full total, after the master asked for it.
+    /// The agent's full resources, in reply to `SendTotal`.
     Total {
-        /// The order it stands at.
+        /// The last order included in the total.
         applied_seq: Seq,
         /// All resources, operations applied.
         resources: Vec<Resource>,
     },
-    /// Answer to a ping.
+    /// Reply to a ping.
     Pong,
-    /// What tasks came to. Said again until each is acknowledged, one at a time per task.
+    /// Task status updates. Each is retried until acknowledged, one at a time per task.
     Statuses(Vec<StatusUpdate>),
-    /// Executors that ended.
+    /// Executors that exited.
     Exited(Vec<ExecutorExit>),
-    /// An executor's words for its scheduler, at most once.
+    /// A message from an executor to its scheduler, delivered at most once.
     FrameworkMessage {
-        /// From whom.
+        /// The sender.
         executor: ExecutorName,
-        /// What.
+        /// The payload.
         data: Opaque,
     },
-    /// The agent leaves: its tasks have ended and said so. Said again until it is answered.
+    /// The agent is leaving, and has reported all its tasks as terminal. Retried until confirmed.
     Unregister,
 }
 
-/// An executor that ended.
+/// An executor exit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecutorExit {
-    /// Which.
+    /// The executor that exited.
     pub executor: ExecutorName,
-    /// Its exit status as `wait(2)` gives it.
+    /// The exit status, as returned by `wait(2)`.
     pub status: i32,
 }
 
-/// What a leader asks of an agent beside its orders. Each can be derived from the state again,
-/// and may come more than once.
+/// A request from the leader that is not a sequenced order. It may be delivered more than once, and
+/// a new leader can derive it from the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Instruction {
-    /// End a task.
+    /// Kills a task.
     Kill {
-        /// Whose.
+        /// The task's framework.
         framework_id: FrameworkId,
-        /// Which.
+        /// The task to kill.
         task_id: TaskId,
-        /// How long it may take to end by itself; its own policy when none.
+        /// The grace period. `None` uses the task's own kill policy.
         grace: Option<Duration>,
     },
-    /// End an executor and its tasks.
+    /// Shuts down an executor and its tasks.
     ShutDownExecutor(ExecutorName),
-    /// End everything of a framework that is gone; its statuses need no acknowledgement.
+    /// Shuts down everything of a removed framework. Its statuses need no acknowledgement.
     ShutDownFramework(FrameworkId),
-    /// A framework's info has changed: `mesos.v1.FrameworkInfo` with its id.
+    /// Updates a framework's info.
     UpdateFramework {
-        /// Which.
+        /// The framework that changed.
         framework_id: FrameworkId,
-        /// What it is now.
+        /// The new `mesos.v1.FrameworkInfo`, including its id.
         info: Opaque,
     },
-    /// A status has reached its framework: the next one may come.
+    /// Acknowledges a status update, so that the agent can send the next.
     AcknowledgeStatus {
-        /// Whose.
+        /// The task's framework.
         framework_id: FrameworkId,
-        /// Of which task.
+        /// The task of the update.
         task_id: TaskId,
-        /// Which status.
+        /// The acknowledged update.
         uuid: UpdateId,
     },
-    /// A scheduler's words for an executor, at most once.
+    /// A message from a scheduler to an executor, delivered at most once.
     ExecutorMessage {
-        /// For whom.
+        /// The recipient.
         executor: ExecutorName,
-        /// What.
+        /// The payload.
         data: Opaque,
     },
 }
@@ -255,58 +255,59 @@ impl fmt::Display for Instruction {
     }
 }
 
-/// Master to agent. Every one of a session carries the fence of its leader.
+/// A message from the master to an agent. Each is sent with the leader's fence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MasterMessage {
     /// The agent is registered under this id.
     Welcome {
-        /// Its id.
+        /// The assigned agent id.
         agent_id: AgentId,
-        /// How often pings come.
+        /// Time between pings.
         ping_interval: Duration,
-        /// The master's number of missed pings until the agent looks elsewhere.
+        /// Number of missed pings after which the agent looks for another leader.
         pings_missed_max: u32,
     },
-    /// The agent may not register.
+    /// The registration is rejected.
     Refused {
-        /// Why, for the log.
+        /// The reason, for the agent's log.
         reason: String,
-        /// Whether it should try again or exit.
+        /// Whether the agent should retry or exit.
         retry: Retry,
-        /// The agent is gone for good: its tasks end with it.
+        /// Whether the agent is permanently gone and must kill its tasks.
         end_tasks: bool,
-        /// How long to wait before the next try, at least; its own backoff when none.
+        /// Minimum delay before the next attempt. `None` uses the agent's own backoff.
         retry_after: Option<Duration>,
     },
-    /// Carry these out in the order of their numbers.
+    /// Orders to execute in sequence.
     Orders(Vec<Order>),
-    /// Outcomes up to here are replicated; the agent may forget them.
+    /// The results are replicated, so the agent may discard them.
     Acknowledge {
-        /// Cumulative.
+        /// The last acknowledged order; covers all earlier ones.
         upto: Seq,
     },
-    /// Hashes differ: send the full total.
+    /// Requests the agent's full resources after a digest mismatch.
     SendTotal,
-    /// Something beside the orders, after those that were sent before.
+    /// An instruction, to be handled after the orders sent before it.
     Instruct(Instruction),
-    /// That the agent leaves is replicated: it may end.
+    /// The unregistration is replicated, so the agent may exit.
     Unregistered,
-    /// An operator has reconciled the books with what the agent holds: it counts its orders from
-    /// here, if its total has this digest. Comes before any order that follows, and maybe again.
+    /// An operator has accepted the agent's resources as authoritative. If its total has this
+    /// digest, the agent continues the sequence from `applied_seq`. Sent before any later order,
+    /// possibly repeatedly.
     Adopt {
-        /// The last order that counts as carried out.
+        /// The last order that counts as executed.
         applied_seq: Seq,
-        /// Of the total that the operator accepted, for `Resources::has_digest`.
+        /// Digest of the accepted total, for `Resources::has_digest`.
         digest: u128,
     },
-    /// Are you there?
+    /// A liveness check.
     Ping,
     /// A ping that also lists the public addresses of all masters. Sent after the welcome and
     /// whenever the list changes.
     Masters(Vec<String>),
 }
 
-/// What a refused agent does next.
+/// The action that a rejected agent takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
     /// Back off and try again.

@@ -1,4 +1,11 @@
-//! Cluster.
+//! Cluster-level types shared by the master, the agent and the CLI.
+//!
+//! - `capability`: agent and framework capabilities
+//! - `compatibility`: allowed changes to an agent's configuration
+//! - `machine`: machines and maintenance schedules
+//! - `members`: Raft membership changes and their errors
+//! - `message`: messages between master and agent
+//! - `quota`, `weight`: per-role allocation settings
 
 pub mod capability;
 pub mod compatibility;

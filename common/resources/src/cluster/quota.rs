@@ -1,5 +1,4 @@
-//! Quota of roles as values: what is kept for a role and what it never exceeds (spec §5.5). Must
-//! not know what anybody consumes. Next: `weight.rs`.
+//! Role quotas (guarantees and limits) and their stateless validation.
 
 use std::fmt;
 
@@ -11,76 +10,76 @@ use crate::resource::value::Scalar;
 use crate::types::role::Role;
 use crate::types::truncate;
 
-/// The most memory or disk that a quota may name: an exabyte, in megabytes.
+/// Maximum quota for `mem` and `disk`: one exabyte, in megabytes.
 const MEGABYTES_MAX: Scalar = Scalar::from_milli(1024 * 1024 * 1024 * 1024 * 1000);
-/// The most of anything else.
+/// Maximum quota for any other resource.
 const AMOUNT_MAX: Scalar = Scalar::from_milli(1_000_000_000_000 * 1000);
 
-/// The quota of one role. An empty one is none.
+/// The quota of one role. An empty quota is the same as none.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Quota {
-    /// What is kept for it.
+    /// Amounts set aside for the role.
     #[serde(default, skip_serializing_if = "Quantities::is_empty")]
     pub guarantees: Quantities,
-    /// What it never exceeds; a kind without a limit is unlimited.
+    /// Upper bounds. A resource without a limit is unlimited.
     #[serde(default)]
     pub limits: Limits,
 }
 
-/// A role with the quota that it shall have.
+/// A requested quota for a role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaConfig {
-    /// Whose.
+    /// The role to configure.
     pub role: Role,
-    /// How much.
+    /// The new quota.
     #[serde(default)]
     pub quota: Quota,
 }
 
-/// Why a role cannot have a quota, whatever there is in the cluster.
+/// A quota that is invalid regardless of the cluster state.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidQuota {
-    /// Only roles at the top can have one.
+    /// Only top-level roles can have a quota.
     #[error("quota of a role below another is not supported")]
     Nested,
     /// `*` cannot have one.
     #[error("the default role '*' cannot have quota")]
     Star,
-    /// An amount of a kind without a name.
+    /// A resource name is empty.
     #[error("an amount has no name")]
     Nameless,
-    /// Less than nothing.
+    /// An amount is negative.
     #[error("{}:{amount} is negative", truncate::text(name))]
     Negative {
-        /// Of what.
+        /// The resource name.
         name: String,
-        /// How much.
+        /// The requested amount.
         amount: Scalar,
     },
-    /// More than a quota may name.
+    /// An amount exceeds the maximum.
     #[error("{}:{amount} is more than {max}", truncate::text(name))]
     TooLarge {
-        /// Of what.
+        /// The resource name.
         name: String,
-        /// How much.
+        /// The requested amount.
         amount: Scalar,
-        /// How much at most.
+        /// The maximum.
         max: Scalar,
     },
-    /// More is guaranteed than allowed.
+    /// A guarantee exceeds its limit.
     #[error("the guarantee {}:{guarantee} exceeds the limit {limit}", truncate::text(name))]
     AboveLimit {
-        /// Of what.
+        /// The resource name.
         name: String,
-        /// What is guaranteed.
+        /// The guaranteed amount.
         guarantee: Scalar,
-        /// What is allowed.
+        /// The limit.
         limit: Scalar,
     },
 }
 
 impl Quota {
-    /// Whether nothing is guaranteed and nothing limited.
+    /// Returns whether there are no guarantees and no limits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.guarantees.is_empty() && self.limits.0.is_empty()
@@ -88,10 +87,10 @@ impl Quota {
 }
 
 impl QuotaConfig {
-    /// The rules that no state can change, in Mesos' order.
+    /// Validates the quota, in the same order as Mesos.
     ///
     /// # Errors
-    /// The first one that is broken.
+    /// Returns the first violation.
     pub fn check(&self) -> Result<(), InvalidQuota> {
         if self.role.is_hierarchical() {
             return Err(InvalidQuota::Nested);

@@ -1,5 +1,5 @@
-//! Weights of roles: how much more of the cluster a role is due than its neighbours (spec §8.2).
-//! Kept in millionths and printed as given (decisions, part E). Must not know of shares.
+//! Role weights, which scale a role's fair share. A weight is stored in millionths for exact
+//! arithmetic and displayed as it was given.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,25 +9,25 @@ use thiserror::Error;
 
 use crate::types::truncate;
 
-/// The most millionths that a weight can have: 2^53, up to which a double counts one by one.
+/// Maximum weight in millionths: 2^53, up to which an `f64` represents every integer.
 const MILLIONTHS_MAX: u64 = 1 << 53;
 
-/// A weight: more than nothing.
+/// A positive role weight.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Weight {
     millionths: u64,
-    /// What was given, as the shortest decimal.
+    /// The original value, as its shortest decimal.
     given: String,
 }
 
-/// Why something is no weight.
+/// An invalid weight.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidWeight {
-    /// Not a number at all.
+    /// The text is not a number.
     #[error("weight '{}' is no number", truncate::text(.0))]
     NotANumber(String),
-    /// Zero, negative, no number, or too large.
+    /// The value is zero, negative, NaN or too large.
     #[error("weight {0} must be at least 0.000001 and at most 9007199254.740992")]
     OutOfRange(String),
 }
@@ -36,13 +36,13 @@ impl Weight {
     /// Rounds to the nearest millionth.
     ///
     /// # Errors
-    /// For NaN, what is beyond the range, and what rounds to nothing.
+    /// Fails for NaN, values out of range and values that round to zero.
     #[expect(
         clippy::float_arithmetic,
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         clippy::cast_precision_loss,
-        reason = "the one place where a number of the wire becomes millionths; range checked"
+        reason = "the only conversion from a float to millionths; the range is checked"
     )]
     pub fn from_f64(value: f64) -> Result<Self, InvalidWeight> {
         let millionths = (value * 1_000_000.0).round();
@@ -56,7 +56,7 @@ impl Weight {
     pub const fn millionths(&self) -> u64 {
         self.millionths
     }
-    /// The number that was given.
+    /// Returns the original value.
     #[must_use]
     pub fn to_f64(&self) -> f64 {
         self.given.parse().unwrap_or_default()

@@ -1,7 +1,5 @@
-//! The map whose clones share what they have in common: a clone costs one counter, and a write
-//! to one of two clones copies a path of the tree, not the map. Whatever must be frozen while it
-//! goes on changing stands in it, but for sets of resources (`trie.rs`). Knows nothing of its
-//! entries.
+//! Copy-on-write containers for state that is snapshotted while it keeps changing. A clone
+//! increments a reference count, and a write to a map copies only one path of its tree.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -9,7 +7,7 @@ use std::sync::Arc;
 /// An ordered map: clone O(1), look up, insert and remove O(log n), iteration by key.
 pub type PersistentMap<K, V> = rpds::RedBlackTreeMapSync<K, V>;
 
-/// A value that its clones share until one of them is written to.
+/// A copy-on-write value: clones share it until one of them is modified.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shared<T>(Arc<T>);
 

@@ -1,6 +1,5 @@
-//! A list that mostly has one element, which then needs no memory of its own: the levels of a
-//! stack, the labels of a level. Compares and hashes as the slice that it is. Knows nothing
-//! of its elements. Next: `stack.rs`.
+//! A list that stores a single element inline, for reservation stacks and labels, which usually
+//! have one. It compares and hashes like a slice.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -12,7 +11,7 @@ use std::slice;
 #[derive(Clone)]
 pub(crate) enum Short<T> {
     One(T),
-    /// None, or several.
+    /// Zero or several elements.
     Other(Box<[T]>),
 }
 

@@ -1,5 +1,4 @@
-//! From the domain to the wire, in any of the three formats (spec §1.4). The way back is
-//! `upgrade.rs`.
+//! Converts a `Resource` to any of Mesos' three wire formats. `upgrade.rs` is the inverse.
 
 use crate::format::wire::{
     AllocationForm, DiskForm, Format, IdForm, LabelForm, LabelsForm, PersistenceForm, Presence,
@@ -12,10 +11,10 @@ use crate::resource::{
 };
 
 impl Resource {
-    /// The resource as the wire carries it.
+    /// Converts the resource to the given wire format.
     ///
     /// # Errors
-    /// Refined reservations have no pre-refinement format; the others never fail.
+    /// Fails only for a refined reservation in the pre-refinement format.
     pub fn to_form(&self, format: Format) -> Result<ResourceForm, Refined> {
         let mut form = ResourceForm {
             name: Some(self.name.to_string()),

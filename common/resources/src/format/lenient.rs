@@ -1,5 +1,4 @@
-//! Mesos' leniency towards JSON input, as serde helpers for `form.rs` (spec §1.10): `null`
-//! means unset, and a number may stand in a string. Must not know the messages.
+//! Serde helpers for Mesos' lenient JSON: `null` means unset, and numbers may be quoted.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! From the wire into the domain: any of the three formats, checked in the order of spec §1.5.
-//! What an operation demands on top is in `validate.rs`.
+//! Validates a resource in any of the three wire formats and converts it to a `Resource`. The
+//! checks run in the same order as in Mesos. Operations add their own in `operation/rules.rs`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -94,7 +94,7 @@ fn value(form: &ResourceForm) -> Result<Value, InvalidResource> {
 
 fn scalar_value(value: f64) -> Result<Scalar, InvalidResource> {
     let scalar = Scalar::from_f64(value).ok_or(InvalidResource::ScalarRange { value })?;
-    // Exactly nothing is legal, what only rounds to nothing is not.
+    // Zero is valid, but a nonzero value that rounds to zero is not.
     if value == 0.0 || scalar.is_positive() {
         return Ok(scalar);
     }
@@ -239,7 +239,7 @@ fn entry(form: &ReservationForm) -> Result<Reservation, InvalidResource> {
     Ok(Reservation { kind, role, principal, labels: labels(form.labels.as_ref())? })
 }
 
-/// The pre-refinement fields: none or one reservation.
+/// Reads the pre-refinement fields, which describe at most one reservation.
 fn legacy_reservation(form: &ResourceForm) -> Result<Vec<Reservation>, InvalidResource> {
     let role = form.role.as_deref().map_or_else(|| Ok(Role::star()), role)?;
     let Some(reservation) = &form.reservation else {
@@ -267,7 +267,7 @@ fn legacy_reservation(form: &ResourceForm) -> Result<Vec<Reservation>, InvalidRe
     }])
 }
 
-/// Beside a stack of one entry the pre-refinement fields may only say the same.
+/// Checks that the pre-refinement fields agree with a single-entry reservation stack.
 fn consistent(form: &ResourceForm, only: &Reservation) -> Result<(), InvalidResource> {
     if let Some(role) = form.role.as_deref().filter(|role| *role != only.role.as_str()) {
         let (role, reserved) = (role.to_owned(), only.role.clone());

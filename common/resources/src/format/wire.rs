@@ -1,7 +1,6 @@
-//! Resources in the shape of the wire (spec §1.4, §1.9 `Resource`): every field optional,
-//! nothing checked, all three formats of reservations. The way in is `upgrade.rs`, the way
-//! out `downgrade.rs`. Enumerators are their names as text: an unknown one of an optional
-//! field counts as unset, as Mesos reads it.
+//! Unvalidated structs that mirror Mesos' `Resource` message in all three reservation formats.
+//! Every field is optional. Enum values are strings; as in Mesos, an unknown value in an optional
+//! field counts as unset.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -11,14 +10,14 @@ use crate::resource::Resource;
 
 pub use crate::format::lenient::Presence;
 
-/// Which fields tell of reservations (spec §1.4, *Three wire formats*).
+/// The fields that describe reservations. See `docs/reference/resources.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// The full stack; `role` and `reservation` unset.
     Post,
     /// `role` and `reservation` only; impossible for refined reservations.
     Pre,
-    /// The stack, and `role` and `reservation` where they can say it.
+    /// The stack, plus `role` and `reservation` if it has at most one level.
     Endpoint,
 }
 
@@ -198,7 +197,7 @@ pub struct PersistenceForm {
     pub principal: Option<String>,
 }
 
-/// `Volume`; of its sources only the host path, which must be unset.
+/// `Volume`. Of its sources only `host_path` is read, and it must be unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeForm {

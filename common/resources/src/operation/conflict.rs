@@ -1,6 +1,5 @@
-//! Whether the volumes of an operation agree with those of the agent (spec §2.2, CREATE 4,
-//! DESTROY 5 and 6), and what of an agent's resources is free. Whether amounts suffice is in
-//! `conversion.rs`.
+//! Checks CREATE and DESTROY against an agent's existing volumes, and computes its available
+//! resources. `conversion.rs` checks amounts.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -12,10 +11,10 @@ use crate::types::id::VolumeId;
 use crate::types::role::Role;
 use crate::types::truncate;
 
-/// What stands in the way of an operation on volumes.
+/// A conflict between an operation and the agent's volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum VolumeConflict {
-    /// CREATE of a name that the agent has.
+    /// CREATE of a volume id that already exists for the role.
     #[error(
         "volumes[{index}]: persistence ID '{}' is not unique: the agent has one for the role '{}'",
         truncate::text(id.as_str()), truncate::text(role.as_str())
@@ -23,36 +22,36 @@ pub enum VolumeConflict {
     Exists {
         /// Position in the request.
         index: usize,
-        /// For whom.
+        /// The reservation role.
         role: Role,
-        /// The name.
+        /// The duplicate id.
         id: VolumeId,
     },
-    /// DESTROY of what the agent does not have.
+    /// DESTROY of a volume that does not exist.
     #[error("Persistent volumes not found: volumes[{index}] is {}", truncate::resource(volume))]
     NotFound {
         /// Position in the request.
         index: usize,
-        /// What was asked for.
+        /// The requested volume.
         volume: Box<Resource>,
     },
-    /// DESTROY of what a task uses.
+    /// DESTROY of a volume that is in use.
     #[error("Persistent volumes in use: volumes[{index}] is {}", truncate::resource(volume))]
     InUse {
         /// Position in the request.
         index: usize,
-        /// What is used.
+        /// The volume in use.
         volume: Box<Resource>,
     },
 }
 
 impl Operation {
-    /// Compares its volumes with those of the agent, role and id of each by itself: an equal
-    /// shared volume is a duplicate too (decisions A7). `total` and `used` (by tasks and
-    /// executors that have not ended) are unallocated, as `self` must be.
+    /// Checks the operation's volumes against the agent's. CREATE compares only role and id, so an
+    /// identical shared volume is a duplicate too. `used` holds the resources of live tasks and
+    /// executors. All arguments must be unallocated.
     ///
     /// # Errors
-    /// The first volume that does not agree.
+    /// Returns the first conflict.
     pub fn volume_conflict(
         &self,
         total: &Resources,
@@ -98,7 +97,7 @@ fn numbered(
 }
 
 impl Resources {
-    /// What is left for operations while `used` is in use: shared volumes stay.
+    /// Returns the resources left after subtracting `used`. Shared volumes stay available.
     #[must_use]
     pub fn available(&self, used: &Self) -> Self {
         let mut available = self.clone();

@@ -1,5 +1,5 @@
-//! What each operation consumes and makes (spec §1.7), and the fold over them that master and
-//! agent share. Whether a request is well formed is in `validate.rs`.
+//! The resources that each operation consumes and produces, and their atomic application to a set.
+//! Master and agent share this code, so they compute the same totals.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -13,30 +13,30 @@ use crate::set::delta::{Exchange, Lacking, Step};
 use crate::set::reverse_diff::{Earlier, Trace};
 use crate::types::truncate;
 
-/// One step: the set must contain `consumed`, which becomes `converted`.
+/// One step of an operation: the set must contain `consumed`, which becomes `converted`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conversion {
-    /// What goes.
+    /// The resources removed.
     pub consumed: Vec<Resource>,
-    /// What comes.
+    /// The resources added.
     pub converted: Vec<Resource>,
 }
 
-/// Why an operation does not apply to a set.
+/// An operation that cannot be applied to a set.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Unconvertible {
-    /// The set does not hold what is consumed.
+    /// The set lacks a consumed resource.
     #[error(
         "insufficient resources: wanted {}, available {}",
         truncate::resource(wanted), text(available.as_deref())
     )]
     Insufficient {
-        /// What is missing.
+        /// The missing resource.
         wanted: Box<Resource>,
-        /// What is there instead: a smaller amount, or the volume as it is.
+        /// The closest match in the set: a smaller amount, or the stored volume.
         available: Option<Box<Resource>>,
     },
-    /// A volume is destroyed while further shares or copies of it are out.
+    /// A destroyed volume has further shares or copies.
     #[error(
         "persistent volume {} cannot be removed: {shares} more shares are out",
         truncate::resource(volume)
@@ -47,7 +47,7 @@ pub enum Unconvertible {
         /// Shares that would be left.
         shares: u64,
     },
-    /// GROW_VOLUME and SHRINK_VOLUME of what a resource provider holds.
+    /// GROW_VOLUME or SHRINK_VOLUME on a resource provider's volume.
     #[error(
         "volume {} belongs to a resource provider, which cannot resize it",
         truncate::resource(volume)
@@ -56,10 +56,10 @@ pub enum Unconvertible {
         /// The volume.
         volume: Box<Resource>,
     },
-    /// The operation would make or lose something.
+    /// The operation would change a total quantity.
     #[error("operation changes the quantity of '{}'", truncate::text(name))]
     NotConserved {
-        /// Of what.
+        /// The resource name.
         name: String,
     },
 }
@@ -68,29 +68,29 @@ fn text(available: Option<&Resource>) -> String {
     available.map_or_else(|| "none".to_owned(), |resource| truncate::resource(resource).to_string())
 }
 
-/// Checkpointed resources that the declared ones cannot hold (spec §1.7).
+/// Checkpointed resources that do not fit the declared resources.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Incompatible {
-    /// Neither dynamically reserved nor a volume, or a provider's: never checkpointed.
+    /// The resource is of a kind that is never checkpointed.
     #[error("unexpected checkpointed resource {resource}")]
     NotCheckpointable {
         /// The resource.
         resource: Box<Resource>,
     },
-    /// The declared resources lack what it was made of.
+    /// The declared resources lack the base of a checkpointed resource.
     #[error(
         "incompatible agent resources: {stripped} is not there for the checkpointed {resource}"
     )]
     Missing {
         /// The checkpointed resource.
         resource: Box<Resource>,
-        /// What it was made of.
+        /// The resource without its dynamic reservations and volume.
         stripped: Box<Resource>,
     },
 }
 
 impl Operation {
-    /// The steps, in order.
+    /// Returns the steps of the operation, in order.
     #[must_use]
     pub fn conversions(&self) -> Vec<Conversion> {
         match self {
@@ -128,19 +128,19 @@ impl Operation {
                     ],
                 }]
             }
-            // What it needs must be there, and stays.
+            // A launch requires its resources but leaves them unchanged.
             Self::Launch(launch) => {
                 let needed: Vec<Resource> = launch.needed().iter_with_shares().cloned().collect();
                 vec![Conversion { consumed: needed.clone(), converted: needed }]
             }
         }
     }
-    /// Everything that it consumes.
+    /// Returns all resources that the operation consumes.
     #[must_use]
     pub fn consumed(&self) -> Vec<Resource> {
         self.conversions().into_iter().flat_map(|conversion| conversion.consumed).collect()
     }
-    /// Everything that it makes.
+    /// Returns all resources that the operation produces.
     #[must_use]
     pub fn converted(&self) -> Vec<Resource> {
         self.conversions().into_iter().flat_map(|conversion| conversion.converted).collect()
@@ -152,11 +152,10 @@ fn single(consumed: Resource, converted: Resource) -> Conversion {
 }
 
 impl Resources {
-    /// Whether the operation applies. Costs as much as the operation is long, however large
-    /// the set is.
+    /// Checks that the operation applies. The cost depends on the operation's size, not the set's.
     ///
     /// # Errors
-    /// Says what is missing.
+    /// Reports the missing resource or violated rule.
     pub fn check(&self, operation: &Operation) -> Result<(), Unconvertible> {
         if self.surely_applies(operation) {
             return Ok(());
@@ -164,9 +163,8 @@ impl Resources {
         self.exchanged(operation).map(|_| ())
     }
 
-    /// Whether one look tells that it applies: it does for the most common operations, which
-    /// move an amount of one resource between reservations. Ranges and sets may meet their equals
-    /// there, and then they would not add up.
+    /// A fast path for the most common operations, which reserve or unreserve one scalar. Ranges
+    /// and sets are excluded because they could overlap at the target and change the total.
     fn surely_applies(&self, operation: &Operation) -> bool {
         let adds_up = |one: &Resource| matches!(one.value, Value::Scalar(_));
         match operation {
@@ -186,21 +184,21 @@ impl Resources {
         }
     }
 
-    /// Applies the operation wholly or not at all, at the cost of `check`.
+    /// Applies the operation atomically, at the same cost as `check`.
     ///
     /// # Errors
-    /// Says what is missing; the set is then as it was.
+    /// Fails like `check`, leaving the set unchanged.
     pub fn apply(&mut self, operation: &Operation) -> Result<(), Unconvertible> {
         let exchange = self.exchanged(operation)?;
         self.exchange(&exchange);
         Ok(())
     }
 
-    /// The same where an earlier state of the set is known, which stays what it is. The trace is
-    /// for the time when it follows.
+    /// Like `apply`, but updates the reverse diff so that it still yields the same earlier state.
+    /// Pass the returned delta to `ReverseDiff::advance` once the operation is confirmed.
     ///
     /// # Errors
-    /// Says what is missing; the set is then as it was.
+    /// Fails like `check`, leaving the set unchanged.
     pub fn apply_ahead_of(
         &mut self,
         earlier: &mut Earlier,
@@ -212,14 +210,14 @@ impl Resources {
         Ok(Trace::of(exchange))
     }
 
-    /// The entries that the operation touches, as they are and as they become.
+    /// Computes the before and after of each entry that the operation touches.
     fn exchanged(&self, operation: &Operation) -> Result<Exchange, Unconvertible> {
         if let Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } = operation
             && volume.provider_id.is_some()
         {
             return Err(Unconvertible::ProviderUnsupported { volume: volume.clone() });
         }
-        // On record a volume stays mounted as it was made, however the tasks mount it.
+        // A launch changes nothing: the stored mount of a volume stays, however tasks mount it.
         if let Operation::Launch(launch) = operation {
             let needed = launch.needed();
             return match needed.missing_in(self) {
@@ -244,7 +242,7 @@ impl Resources {
     }
 }
 
-/// What an operation other than a launch does to what is `held`.
+/// Computes the delta of any operation but a launch. `lookup` finds the current entries.
 pub(crate) fn exchange<'a>(
     operation: &Operation,
     held: impl Fn(&Key) -> Option<&'a Held>,
@@ -253,7 +251,7 @@ pub(crate) fn exchange<'a>(
     if let Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } = operation
         && let Some(stored) = held(&Key::of(volume))
     {
-        // The caller's mount and creator may differ from the stored ones, which stay.
+        // Keep the stored mount and creator, which may differ from those in the request.
         conversions[0].converted[0].disk.clone_from(&stored.resource.disk);
     }
     let steps = Step::all_of(&conversions);
@@ -268,18 +266,18 @@ pub(crate) fn exchange<'a>(
     Ok(exchange)
 }
 
-/// What comes of operations, in order, on what was confirmed.
+/// The result of applying pending operations to the confirmed resources.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fold {
-    /// What there is after them.
+    /// The resources after all operations.
     pub total: Resources,
-    /// What was confirmed, beside the total.
+    /// The confirmed resources, as a reverse diff from `total`.
     pub confirmed: Earlier,
-    /// The positions of those that did not apply.
+    /// The indices of the operations that did not apply.
     pub failed: Vec<usize>,
 }
 
-/// Applies operations in order to what was confirmed.
+/// Applies pending operations in order to the confirmed resources, skipping those that fail.
 #[must_use]
 pub fn fold<'a>(confirmed: Resources, operations: impl Iterator<Item = &'a Operation>) -> Fold {
     let mut fold = Fold { total: confirmed, ..Fold::default() };
@@ -291,10 +289,10 @@ pub fn fold<'a>(confirmed: Resources, operations: impl Iterator<Item = &'a Opera
     fold
 }
 
-/// Lays checkpointed resources over those of the command line, at the start of an agent.
+/// Applies checkpointed resources on top of the declared ones when an agent starts.
 ///
 /// # Errors
-/// When the declared resources no longer hold what the checkpointed ones were made of.
+/// Fails if the declared resources no longer cover the checkpointed ones.
 pub fn apply_checkpointed(
     declared: &Resources,
     checkpointed: &Resources,
@@ -315,7 +313,7 @@ pub fn apply_checkpointed(
     Ok(total)
 }
 
-/// What a checkpointed resource was declared as: the static bottom of its stack, no volume.
+/// Strips the volume and all dynamic reservations, giving the resource as it was declared.
 fn declared_form(resource: &Resource) -> Resource {
     let mut stripped = resource.to_plain_disk();
     if !resource.is_persistent_volume() {

@@ -1,5 +1,9 @@
-//! Operations on an agent's resources (spec §2.2). What each consumes and makes is in
-//! `conversion.rs`; whether a request is well formed in `validate.rs`.
+//! Operations on an agent's resources (see `docs/reference/operations.md`).
+//!
+//! - `validate`: entry points and errors of stateless validation
+//! - `rules`: the stateless rules
+//! - `conflict`: checks against the agent's existing volumes
+//! - `conversion`: the resources that each operation consumes and produces
 
 pub mod conflict;
 pub mod conversion;
@@ -13,52 +17,52 @@ use crate::resource::value::Scalar;
 use crate::task::Launch;
 use crate::types::role::Role;
 
-/// A change of an agent's resources that needs no resource provider, or a use of them.
+/// An operation that converts or uses an agent's resources. Operations that need a resource
+/// provider are not supported.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// Push a dynamic reservation, or go from one stack to another when `source` is given.
+    /// Pushes a dynamic reservation, or replaces the reservation stack if `source` is given.
     Reserve {
-        /// What it becomes.
+        /// The resulting resources.
         resources: Vec<Resource>,
-        /// What it was, when not simply `resources` with the top reservation popped.
+        /// The original resources. If empty, they are `resources` without the top reservation.
         source: Vec<Resource>,
     },
-    /// Pop the top reservation.
+    /// Pops the top reservation.
     Unreserve {
         /// Dynamically reserved resources.
         resources: Vec<Resource>,
     },
-    /// Turn reserved disk into persistent volumes.
+    /// Turns reserved disk into persistent volumes.
     Create {
         /// The volumes.
         volumes: Vec<Resource>,
     },
-    /// Turn volumes back into reserved disk; their data is removed.
+    /// Turns volumes back into reserved disk and deletes their data.
     Destroy {
         /// The volumes.
         volumes: Vec<Resource>,
     },
-    /// Add reserved disk to a volume.
+    /// Adds reserved disk to a volume.
     Grow {
-        /// The volume as it is.
+        /// The volume at its current size.
         volume: Box<Resource>,
         /// Disk of the same reservation and source.
         addition: Box<Resource>,
     },
-    /// Take disk out of a volume.
+    /// Returns part of a volume to reserved disk.
     Shrink {
-        /// The volume as it is.
+        /// The volume at its current size.
         volume: Box<Resource>,
-        /// How much, less than its size.
+        /// The amount to remove, which must be less than the size.
         subtract: Scalar,
     },
-    /// Run tasks on resources; a framework's only. What it launches it uses, and changes not.
+    /// Launches tasks (frameworks only). It uses resources without converting them.
     Launch(Box<Launch>),
 }
 
 impl Operation {
-    /// The same with every resource allocated to `role` that says nothing of an allocation: what
-    /// a framework leaves out of an ACCEPT (spec §2.1).
+    /// Sets the allocation role on resources that lack one, as frameworks may omit it in an ACCEPT.
     #[must_use]
     pub fn allocated_to(self, role: &Role) -> Self {
         self.map(|resource| Resource {
@@ -66,7 +70,7 @@ impl Operation {
             ..resource
         })
     }
-    /// The same with no resource allocated: what an agent's total is made of.
+    /// Strips allocation roles, so that the operation applies to an agent's total.
     #[must_use]
     pub fn unallocated(self) -> Self {
         self.map(|resource| Resource { allocation_role: None, ..resource })
@@ -86,7 +90,7 @@ impl Operation {
             Self::Shrink { volume, subtract } => {
                 Self::Shrink { volume: change(*volume).into(), subtract }
             }
-            // What is launched is in unallocated form: its role stands beside it.
+            // A launch already stores its resources unallocated, with the role in a separate field.
             Self::Launch(launch) => Self::Launch(launch),
         }
     }

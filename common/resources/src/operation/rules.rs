@@ -1,6 +1,5 @@
-//! Every rule on an operation (spec §2.2) that needs no state of an agent, for operators and
-//! for frameworks: what both must heed stands once. The errors are in `validate.rs`. Must not
-//! know what any agent has.
+//! The stateless validation rules for operations, shared by operators and frameworks. The errors
+//! are defined in `validate.rs`.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +15,7 @@ use crate::resource::{
 use crate::set::Resources;
 use crate::types::id::{ID_BYTES_MAX, Principal};
 
-/// Who wants it.
+/// The sender of an operation.
 #[derive(Clone, Copy)]
 pub(crate) enum Caller<'a> {
     /// An operator, by its principal.
@@ -32,7 +31,7 @@ impl Caller<'_> {
             Self::Framework(framework) => framework.principal,
         }
     }
-    /// What the resource says of its allocation.
+    /// Checks the resource's allocation role against the caller.
     fn allocation(&self, resource: &Resource) -> Result<(), InvalidOperation> {
         let framework = match self {
             Self::Operator(_) if resource.allocation_role.is_none() => return Ok(()),
@@ -57,7 +56,7 @@ impl Caller<'_> {
     }
 }
 
-/// Checks an operation by itself.
+/// Validates an operation without any agent state.
 pub(crate) fn check(operation: &Operation, caller: Caller<'_>) -> Result<(), InvalidOperation> {
     match operation {
         Operation::Reserve { resources, source } => reserve(resources, source, caller),
@@ -68,13 +67,13 @@ pub(crate) fn check(operation: &Operation, caller: Caller<'_>) -> Result<(), Inv
         Operation::Shrink { volume, subtract } => shrink(volume, *subtract, caller),
         Operation::Launch(_) => match caller {
             Caller::Operator(_) => Err(InvalidOperation::LaunchByOperator),
-            // Its tasks are checked one by one.
+            // The tasks are validated individually.
             Caller::Framework(_) => Ok(()),
         },
     }
 }
 
-/// Checks what the agent must be able to cope with.
+/// Checks that the agent has the capabilities that the operation needs.
 pub(crate) fn agent_capabilities(
     operation: &Operation,
     has: &BTreeSet<AgentCapability>,
@@ -102,12 +101,12 @@ pub(crate) fn agent_capabilities(
     }
 }
 
-/// Who reserved it, at the top of its stack.
+/// Returns the principal of the top reservation.
 pub(crate) fn reserver(resource: &Resource) -> Option<&Principal> {
     resource.reservations.last()?.principal.as_ref()
 }
 
-/// Who created the volume.
+/// Returns the principal that created the volume.
 pub(crate) fn creator(volume: &Resource) -> Option<&Principal> {
     volume.disk.as_ref()?.persistence.as_ref()?.principal.as_ref()
 }
@@ -149,7 +148,7 @@ fn reserve(
     })
 }
 
-/// Its directory depends on the top role: the data would be lost (decisions A10).
+/// Rejects volumes: a volume's directory depends on its top role, so changing that loses the data.
 fn no_volume(resource: &Resource) -> Result<(), InvalidOperation> {
     if resource.is_persistent_volume() {
         return Err(InvalidOperation::PersistentVolume(boxed(resource)));
@@ -168,7 +167,7 @@ fn re_reserve(resources: &[Resource], source: &[Resource]) -> Result<(), Invalid
     if unreserved(source) != unreserved(resources) {
         return Err(InvalidOperation::DifferentSource);
     }
-    // An agent that restarts must find what its command line declares under every reservation.
+    // Static reservations must not change, or they would not match the agent's flags on restart.
     let declared = |list: &[Resource]| list.first().and_then(static_bottom).cloned();
     if declared(source) != declared(resources) {
         return Err(InvalidOperation::StaticReservation);
@@ -218,7 +217,7 @@ fn create(volumes: &[Resource], caller: Caller<'_>) -> Result<(), InvalidOperati
     })
 }
 
-/// A task sees the volume under one name in its sandbox (decisions A6).
+/// Checks that the container path is a single file name in the sandbox.
 pub(crate) fn container_path(volume: &Resource) -> Result<(), InvalidOperation> {
     let mount = volume.disk.as_ref().and_then(|disk| disk.volume.as_ref());
     let path = mount.map(|mount| mount.container_path.as_str()).unwrap_or_default();
@@ -277,7 +276,7 @@ fn resizable(volume: &Resource) -> Result<(), InvalidOperation> {
     resource(volume)
 }
 
-/// A list that is not empty, of resources that are sound.
+/// Checks that a list is non-empty and that each resource is valid.
 fn list(name: ListField, resources: &[Resource]) -> Result<(), InvalidOperation> {
     if resources.is_empty() {
         return Err(InvalidOperation::Empty);
@@ -285,7 +284,7 @@ fn list(name: ListField, resources: &[Resource]) -> Result<(), InvalidOperation>
     each(name, resources, resource)
 }
 
-/// Checks one after the other, and says which one is wrong.
+/// Runs `check` on each resource and adds its index to any error.
 fn each<'a>(
     list: ListField,
     resources: &'a [Resource],
@@ -297,7 +296,7 @@ fn each<'a>(
     })
 }
 
-/// The operation-level check of one resource (spec §1.5, end).
+/// Checks the rules that every resource in an operation must satisfy.
 pub(crate) fn resource(resource: &Resource) -> Result<(), InvalidOperation> {
     if let Some(gpus) =
         resource.value.as_scalar().filter(|s| resource.name == "gpus" && !s.is_whole())
@@ -344,8 +343,8 @@ fn labels(reservation: &Reservation) -> Result<(), InvalidOperation> {
     }
 }
 
-/// A volume that may be made, removed or resized. One without a size would be no entry of any
-/// set, and yet name a directory.
+/// Checks that a volume can be created, destroyed or resized. An empty volume would have a
+/// directory but no entry in any set.
 fn writable_volume(volume: &Resource) -> Result<(), InvalidOperation> {
     has_size(volume)?;
     let mount = volume.disk.as_ref().and_then(|disk| disk.volume.as_ref());
@@ -374,7 +373,7 @@ fn single_provider<'a>(
     if is_single { Ok(()) } else { Err(InvalidOperation::SeveralProviders) }
 }
 
-/// The caller's principal, when there is one and the resource has another or none.
+/// Returns the caller's principal if there is one and the resource does not name it.
 fn differs(caller: Option<&Principal>, named: Option<&Principal>) -> Option<Principal> {
     caller.filter(|caller| named != Some(caller)).cloned()
 }

@@ -1,6 +1,5 @@
-//! What is wrong with a resource or an operation in itself: the errors, and the two ways in, for
-//! operators and for frameworks. The rules (spec §2.2) are in `rules.rs`; what needs the state
-//! of an agent is in `conflict.rs` (volumes) and `conversion.rs` (sets and quantities).
+//! The errors and entry points of stateless validation. The rules are in `rules.rs`; the checks
+//! that need an agent's state are in `conflict.rs` and `conversion.rs`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,14 +16,14 @@ use crate::types::id::{InvalidId, Principal, VolumeId};
 use crate::types::role::{InvalidRole, Role};
 use crate::types::truncate;
 
-/// Labels of one reservation at most (decisions, part E).
+/// Maximum number of labels on a reservation.
 pub const LABELS_MAX: usize = 64;
-/// Bytes of one label, key and value together, at most (decisions, part E).
+/// Maximum size of a label's key and value together.
 pub const LABEL_BYTES_MAX: usize = 4096;
 
-/// Why a resource of the wire is none, in the order of the checks of spec §1.5.
+/// An invalid wire resource. The variants follow the order of the checks.
 #[derive(Debug, Clone, PartialEq, Error)]
-#[expect(missing_docs, reason = "the message of each variant says what it is")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidResource {
     #[error("missing required field '{field}'")]
     MissingField { field: &'static str },
@@ -104,22 +103,22 @@ pub enum InvalidResource {
     ProviderId(#[source] InvalidId),
 }
 
-/// An object of a list that is no resource.
+/// An invalid resource in a list.
 #[derive(Debug, Clone, PartialEq, Error)]
 #[error("{list}[{index}]: {reason}")]
 pub struct InvalidElement {
-    /// Which list.
+    /// The list that contains it.
     pub list: ListField,
-    /// Its position there, from 0.
+    /// Its zero-based index.
     pub index: usize,
-    /// What is wrong with it.
+    /// The validation error.
     pub reason: InvalidResource,
 }
 
-/// Takes a list of the wire.
+/// Validates and converts a list of wire resources.
 ///
 /// # Errors
-/// The first object that is no resource, with its position.
+/// Returns the first invalid resource and its index.
 pub fn resources(
     list: ListField,
     forms: impl IntoIterator<Item = ResourceForm>,
@@ -151,9 +150,9 @@ impl fmt::Display for ListField {
     }
 }
 
-/// Why an operation is malformed, whatever the agent has.
+/// An operation that is invalid regardless of the agent's state.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the message of each variant says what it is")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidOperation {
     #[error("no resources are given")]
     Empty,
@@ -287,7 +286,7 @@ pub enum InvalidOperation {
     AgentLacks { resource: Box<Resource>, capability: AgentCapability },
 }
 
-/// How a message says whose a reservation or volume is.
+/// Describes the principal of a reservation or volume for an error message.
 fn named(principal: Option<&Principal>) -> String {
     match principal {
         Some(principal) => format!("the principal '{}'", truncate::text(principal.as_str())),
@@ -296,7 +295,7 @@ fn named(principal: Option<&Principal>) -> String {
 }
 
 impl InvalidOperation {
-    /// Where in the request, when what is wrong lies in one element of a list.
+    /// Returns the list and index of the invalid element, if the error concerns one.
     #[must_use]
     pub fn place(&self) -> Option<(ListField, usize)> {
         if let Self::Element { list, index, .. } = self {
@@ -304,14 +303,14 @@ impl InvalidOperation {
         }
         None
     }
-    /// What is wrong, without where.
+    /// Returns the underlying error without its location.
     #[must_use]
     pub fn reason(&self) -> &Self {
         if let Self::Element { reason, .. } = self { reason.reason() } else { self }
     }
 }
 
-/// Who sends an ACCEPT, and what its offers are allocated to.
+/// The framework that sent an ACCEPT, and the role of its offers.
 #[derive(Debug, Clone, Copy)]
 pub struct FrameworkCaller<'a> {
     /// `FrameworkInfo.principal`, set or filled in at SUBSCRIBE, with or without authentication.
@@ -320,14 +319,14 @@ pub struct FrameworkCaller<'a> {
     pub roles: &'a BTreeSet<Role>,
     /// The role that all accepted offers are allocated to.
     pub allocation_role: &'a Role,
-    /// What it can cope with.
+    /// The framework's capabilities.
     pub capabilities: &'a BTreeSet<FrameworkCapability>,
 }
 
-/// Checks an operator's operation by itself. `caller` is the authenticated principal.
+/// Validates an operator's operation. `caller` is the authenticated principal.
 ///
 /// # Errors
-/// The first rule that is broken, with its place when it lies in a list.
+/// Returns the first violation, with its index if it is in a list.
 pub fn operation(
     operation: &Operation,
     caller: Option<&Principal>,
@@ -335,11 +334,11 @@ pub fn operation(
     rules::check(operation, rules::Caller::Operator(caller))
 }
 
-/// Checks an operation of an ACCEPT by itself. `allocation_info` must be filled in where the
-/// framework left it out: `Operation::allocated_to`.
+/// Validates an operation of an ACCEPT. Call `Operation::allocated_to` first to fill in missing
+/// `allocation_info`.
 ///
 /// # Errors
-/// The first rule that is broken, with its place when it lies in a list.
+/// Returns the first violation, with its index if it is in a list.
 pub fn framework_operation(
     operation: &Operation,
     caller: &FrameworkCaller<'_>,
@@ -347,10 +346,10 @@ pub fn framework_operation(
     rules::check(operation, rules::Caller::Framework(caller))
 }
 
-/// Checks that the agent can cope with the operation.
+/// Checks that the agent has the capabilities that the operation needs.
 ///
 /// # Errors
-/// The first capability that it lacks.
+/// Returns the first missing capability.
 pub fn agent_capabilities(
     operation: &Operation,
     has: &BTreeSet<AgentCapability>,

@@ -1,6 +1,6 @@
-//! Text of resources, one line each, in Mesos' form:
-//! `disk(reservations: [(DYNAMIC,ads,ops)])[MOUNT:/m1,v1:data]:512`. Logs, error answers and
-//! tables use it. Nothing parses it back. Next: `form.rs`.
+//! Mesos' one-line text format of resources, such as `disk(reservations:
+//! [(DYNAMIC,ads,ops)])[MOUNT:/m1,v1:data]:512`. It is never parsed, but digests are computed from
+//! it, so it must not change.
 
 use std::fmt;
 
@@ -8,9 +8,9 @@ use crate::resource::{
     Disk, DiskSource, DiskSourceKind, Label, Labels, Reservation, ReservationKind, Resource,
 };
 
-/// The sign of a revocable resource.
+/// Marks a revocable resource.
 const REVOCABLE: &str = "{REV}";
-/// The sign of a shared volume.
+/// Marks a shared volume.
 const SHARED: &str = "<SHARED>";
 
 impl fmt::Display for Resource {

@@ -1,6 +1,5 @@
-//! What makes two resources "the same" (metadata equality, spec §1.6), as bytes by which
-//! `collection.rs` orders and finds them. Not part of it: how a volume is mounted, and who
-//! created it. How the bytes are made is in `encode.rs`.
+//! The identity of a resource (Mesos' metadata equality), as the byte key by which sets order and
+//! find their entries. A volume's mount and creator are not part of it.
 
 use triomphe::Arc;
 
@@ -11,8 +10,7 @@ use crate::resource::{Reservation, Resource};
 use crate::types::id::VolumeId;
 use crate::types::role::Role;
 
-/// The bytes of a resource's identity. Their order puts volumes last, by (role, id), so that one
-/// of them is found by a range.
+/// Returns the identity key. Volumes sort last, by role and id, so a prefix search finds them.
 pub(crate) fn identity(resource: &Resource) -> Vec<u8> {
     let mut encoder = Encoder::new();
     encoder.identity(resource);
@@ -20,7 +18,7 @@ pub(crate) fn identity(resource: &Resource) -> Vec<u8> {
 }
 
 impl Encoder {
-    /// The same in the room of an encoder that makes several.
+    /// Encodes the identity key, reusing the encoder's buffer.
     pub(crate) fn identity(&mut self, resource: &Resource) -> &[u8] {
         self.clear();
         let volume = resource.volume_id().map(|id| (resource.reservation_role(), id));
@@ -34,13 +32,13 @@ impl Encoder {
         self.flag(resource.revocable);
         self.flag(resource.shared);
         self.optional_text(resource.provider_id.as_ref().map(|id| id.as_str()));
-        // The value of what is never divided or merged: there, another value is another thing.
+        // Counted resources never merge or split, so their value is part of their identity.
         self.optional(resource.is_counted().then_some(&resource.value), Self::value);
         self.as_bytes()
     }
 }
 
-/// An identity that is kept, by the few who look for the same one again and again.
+/// An owned identity key, for repeated lookups.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Key(Arc<[u8]>);
 
@@ -51,15 +49,15 @@ impl Key {
     pub(crate) fn of(resource: &Resource) -> Self {
         Self::made_by(&mut Encoder::new(), resource)
     }
-    /// The same with the room of an encoder that makes several.
+    /// Like `of`, reusing the encoder's buffer.
     pub(crate) fn made_by(encoder: &mut Encoder, resource: &Resource) -> Self {
         Self(encoder.identity(resource).into())
     }
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }
-    /// What the keys of all resources begin with that are of the kind of `like`, no volumes, and
-    /// have `stack` at the bottom of theirs.
+    /// Returns the key prefix of all non-volume resources that have the name and type of `like` and
+    /// whose reservations start with `stack`.
     pub(crate) fn of_stack(like: &Resource, stack: &[Reservation]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         encoder.optional(None, volume_name);
@@ -67,11 +65,11 @@ impl Key {
         encoder.kind(like.value.kind());
         encoder.reservations(stack);
         let mut bytes = encoder.finish();
-        // Without the end of the list, further reservations may follow.
+        // Drop the list terminator, so that refinements match too.
         bytes.pop();
         bytes
     }
-    /// What the keys of all volumes with this role and id begin with.
+    /// Returns the key prefix of all volumes with this role and id.
     pub(crate) fn of_volume(role: &Role, id: &VolumeId) -> Vec<u8> {
         let mut encoder = Encoder::new();
         encoder.optional(Some((Some(role), id)), volume_name);
@@ -98,15 +96,15 @@ fn volume_name(encoder: &mut Encoder, (role, id): (Option<&Role>, &VolumeId)) {
     encoder.text(id.as_str());
 }
 
-/// One entry of a set: a resource and how often it is there. Sets share the resource.
+/// An entry of a set: a resource, shared between sets, and its count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Held {
     pub(crate) resource: Arc<Resource>,
-    /// Shares of a shared volume, or copies of an equal indivisible thing; 1 for all else.
+    /// Shares of a shared volume, or copies of an indivisible resource. Otherwise 1.
     pub(crate) count: u64,
 }
 
-/// An entry is its own key. Kept beside it, the bytes would take a quarter of a reservation.
+/// The key is computed on demand. Storing it would take a quarter of a reservation's memory.
 impl TrieKey for Held {
     type Bytes<'a> = Vec<u8>;
     fn bytes(&self) -> Vec<u8> {
@@ -118,20 +116,20 @@ impl Held {
     pub(crate) fn new(resource: &Resource, count: u64) -> Self {
         Self { resource: Arc::new(resource.clone()), count }
     }
-    /// Whether the two are one in memory.
+    /// Returns whether both have the same allocation and count.
     pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.resource, &other.resource) && self.count == other.count
     }
-    /// The separate objects of the entry.
+    /// Yields each copy of the resource; a shared volume only once.
     pub(crate) fn objects(&self) -> impl Iterator<Item = &Resource> {
         let copies = if self.resource.shared { 1 } else { self.count };
         (0..copies).map(|_| &*self.resource)
     }
-    /// Whether so much is in it, so often.
+    /// Returns whether the entry contains at least this value and count.
     pub(crate) fn contains(&self, value: &Value, count: u64) -> bool {
         self.count >= count && self.resource.value.contains(value)
     }
-    /// Adds a part, or some more of it.
+    /// Adds the value of `part`, or `count` copies of a counted resource.
     pub(crate) fn add(&mut self, part: &Resource, count: u64) {
         if part.is_counted() {
             self.count = self.count.saturating_add(count);
@@ -139,7 +137,8 @@ impl Held {
             Arc::make_mut(&mut self.resource).value = self.resource.value.add(&part.value);
         }
     }
-    /// The same without a part, or some of it; none when nothing is left.
+    /// Subtracts `part`, or `count` copies of a counted resource. Returns `None` if nothing is
+    /// left.
     pub(crate) fn without(&self, part: &Resource, count: u64) -> Option<Self> {
         if part.is_counted() {
             let count = self.count.saturating_sub(count);

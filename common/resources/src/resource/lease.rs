@@ -1,6 +1,5 @@
-//! A reservation's time to live. It is a label, so that every way to reserve can ask for it, it is
-//! there in the same step as the reservation, and what has one never merges with what has none.
-//! Must not know when it runs out. Next: `parse.rs`.
+//! The time to live of a reservation. It is stored as a label, so every API that reserves can set
+//! it atomically with the reservation, and leased resources never merge with permanent ones.
 
 use std::time::Duration;
 
@@ -16,21 +15,24 @@ pub const TTL_LABEL: &str = "holdfast.ttl";
 /// Shortest time to live.
 pub const TTL_MIN: Duration = Duration::from_secs(1);
 
-/// Why labels name no time to live.
+/// An invalid TTL label.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidTtl {
-    /// No duration, or too short a one.
-    #[error("label {TTL_LABEL} is '{}', and no duration of {TTL_MIN:?} or more", truncate::text(.0))]
+    /// The value is not a duration, or is below [`TTL_MIN`].
+    #[error(
+        "label {TTL_LABEL} is '{}', and no duration of {TTL_MIN:?} or more",
+        truncate::text(.0)
+    )]
     Value(String),
-    /// More than one.
+    /// The label occurs more than once.
     #[error("label {TTL_LABEL} is given twice")]
     Twice,
 }
 
-/// The time to live of the top of a stack; none when it lives for ever.
+/// Returns the TTL of the top reservation, or `None` if it never expires.
 ///
 /// # Errors
-/// When the label is there and says nothing that can be kept to.
+/// Fails if the label is repeated, malformed or too short.
 pub fn ttl(stack: &[Reservation]) -> Result<Option<Duration>, InvalidTtl> {
     let labels = stack.last().into_iter().flat_map(|top| top.labels.as_slice());
     let mut labels = labels.filter(|label| label.key == TTL_LABEL);
@@ -45,13 +47,13 @@ pub fn ttl(stack: &[Reservation]) -> Result<Option<Duration>, InvalidTtl> {
     }
 }
 
-/// Whether an operation reserves something for a limited time.
+/// Returns whether an operation makes a reservation with a TTL.
 ///
 /// # Errors
-/// As [`ttl`], for the first resource that is wrong.
+/// Fails like [`ttl`] on the first invalid resource.
 pub fn is_asked_by(operation: &Operation) -> Result<bool, InvalidTtl> {
     let Operation::Reserve { resources, .. } = operation else { return Ok(false) };
-    // A move lays several reservations at once.
+    // A move can push several reservations at once.
     let stacks = resources.iter().map(|resource| &resource.reservations);
     let mut stacks = stacks.flat_map(|stack| (1..=stack.len()).map(|depth| &stack[..depth]));
     stacks.try_fold(false, |is_so, stack| Ok(ttl(stack)?.is_some() || is_so))

@@ -1,6 +1,14 @@
-//! One resource: a value with its reservation stack, disk and markers (spec §1.4, §1.6).
-//! Illegal combinations are refused in `validate.rs`; sets of resources are in `collection.rs`,
-//! their text in `display.rs`.
+//! A single resource: a value with its reservation stack, disk info and flags. Invalid combinations
+//! are rejected by `format::upgrade` and `operation::validate`.
+//!
+//! - `value`: scalars, ranges and sets
+//! - `stack`: the reservation stack
+//! - `identity`, `sort_key`: the byte key that decides which resources merge
+//! - `stable_id`: stable ids of reservations and volumes
+//! - `quantity`: amounts and limits by name
+//! - `lease`: the time to live of a reservation
+//! - `volume_path`: the directory of a volume
+//! - `display`: Mesos' text format
 
 mod display;
 pub(crate) mod identity;
@@ -23,7 +31,7 @@ use crate::types::id::{Principal, ProviderId, VolumeId};
 use crate::types::role::Role;
 use crate::types::shared_str::Text;
 
-/// A resource as every part of the product holds it (post-refinement form).
+/// A resource in the post-refinement format, which Holdfast uses internally.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Resource {
     /// `cpus`, `mem` (MB), `disk` (MB), `gpus`, `ports`, or any other name.
@@ -33,26 +41,26 @@ pub struct Resource {
     /// Reservation stack, bottom first; empty means unreserved.
     #[serde(default, skip_serializing_if = "Stack::is_empty")]
     pub reservations: Stack,
-    /// What kind of disk, and the volume on it. Copies share it.
+    /// The disk source and volume, shared between clones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<Arc<Disk>>,
-    /// The role it is offered or used under; only while allocated. Boxed like the provider:
-    /// nothing on record has one.
+    /// The role that it is offered or allocated to. Boxed like `provider_id`, because stored
+    /// resources have neither.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allocation_role: Option<Box<Role>>,
-    /// May be taken back at any time.
+    /// Whether it can be revoked at any time.
     #[serde(default)]
     pub revocable: bool,
-    /// May be used several times at once (volumes only).
+    /// Whether several tasks can use it at once (volumes only).
     #[serde(default)]
     pub shared: bool,
-    /// The resource provider that holds it; none for the agent itself.
+    /// The owning resource provider, or `None` for the agent itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider_id: Option<Box<ProviderId>>,
 }
 
 impl Resource {
-    /// An unreserved resource without any marker.
+    /// Creates an unreserved resource with no disk info or flags.
     #[must_use]
     pub fn plain(name: impl Into<Text>, value: Value) -> Self {
         Self {
@@ -66,7 +74,7 @@ impl Resource {
             provider_id: None,
         }
     }
-    /// Whether any reservation lies on it.
+    /// Returns whether it has any reservation.
     #[must_use]
     pub fn is_reserved(&self) -> bool {
         !self.reservations.is_empty()
@@ -81,7 +89,7 @@ impl Resource {
     pub fn is_persistent_volume(&self) -> bool {
         self.volume_id().is_some()
     }
-    /// Whether two reservations or more lie on it.
+    /// Returns whether it has two or more reservations.
     #[must_use]
     pub fn is_refined(&self) -> bool {
         self.reservations.len() >= 2
@@ -91,30 +99,30 @@ impl Resource {
     pub fn reservation_role(&self) -> Option<&Role> {
         self.reservations.last().map(|top| &top.role)
     }
-    /// The same with one more reservation on top.
+    /// Returns the resource with `reservation` pushed on top.
     #[must_use]
     pub fn push_reservation(mut self, reservation: Reservation) -> Self {
         self.reservations.push(reservation);
         self
     }
-    /// The same, allocated to `role`.
+    /// Returns the resource allocated to `role`.
     #[must_use]
     pub fn allocated_to(self, role: &Role) -> Self {
         Self { allocation_role: Some(Box::new(role.clone())), ..self }
     }
-    /// The same without the top reservation.
+    /// Returns the resource without its top reservation.
     #[must_use]
     pub fn pop_reservation(mut self) -> Self {
         self.reservations.pop();
         self
     }
-    /// The same without any reservation; the disk stays.
+    /// Returns a copy without reservations, keeping the disk info.
     #[must_use]
     pub fn to_unreserved(&self) -> Self {
         Self { reservations: Stack::default(), ..self.clone() }
     }
-    /// The disk under a volume: no persistence, no mount, not shared (spec §1.7). The whole
-    /// disk goes when it has no source.
+    /// Returns the disk under a volume: not persistent, mounted or shared. Drops the disk info if
+    /// it has no source.
     #[must_use]
     pub fn to_plain_disk(&self) -> Self {
         let source = self.disk.as_ref().and_then(|disk| disk.source.clone());
@@ -132,17 +140,17 @@ impl Resource {
     pub fn volume_id(&self) -> Option<&VolumeId> {
         Some(&self.disk.as_ref()?.persistence.as_ref()?.id)
     }
-    /// Who created it, when it is a volume and names somebody.
+    /// Returns the principal that created the volume, if any.
     #[must_use]
     pub fn creator(&self) -> Option<&Principal> {
         self.disk.as_ref()?.persistence.as_ref()?.principal.as_ref()
     }
-    /// Physical origin; none also for the agent's work directory.
+    /// Returns the disk source. Disk in the agent's work directory has none.
     #[must_use]
     pub fn disk_source(&self) -> Option<&DiskSource> {
         self.disk.as_ref()?.source.as_deref()
     }
-    /// Whether it goes to others only as a whole: volumes, MOUNT, BLOCK, RAW with an id.
+    /// Returns whether it can only be allocated whole: volumes, MOUNT, BLOCK, and RAW with an id.
     #[must_use]
     pub fn is_indivisible(&self) -> bool {
         let source = self.disk_source().is_some_and(|source| match source.kind {
@@ -156,7 +164,7 @@ impl Resource {
     pub(crate) fn is_counted(&self) -> bool {
         self.shared || self.is_indivisible()
     }
-    /// Whether it is nameless or empty: a set takes no notice of it.
+    /// Returns whether its name or value is empty. Sets ignore such resources.
     pub(crate) fn is_nothing(&self) -> bool {
         self.name.is_empty() || self.value.is_empty()
     }
@@ -175,7 +183,7 @@ impl Resource {
     }
 }
 
-/// The longest common bottom of two reservation stacks: re-reserving pops down to it.
+/// Returns the common prefix of two reservation stacks. Re-reserving pops down to it.
 #[must_use]
 pub fn reservation_ancestor<'a>(
     left: &'a [Reservation],
@@ -188,19 +196,19 @@ pub fn reservation_ancestor<'a>(
 /// One level of a reservation stack.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Reservation {
-    /// From the command line, or by an operation.
+    /// Static or dynamic.
     pub kind: ReservationKind,
-    /// For whom.
+    /// The role that the resource is reserved for.
     pub role: Role,
-    /// Who reserved.
+    /// The principal that made the reservation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<Principal>,
-    /// Free marks; part of the identity.
+    /// Arbitrary labels. They are part of the resource's identity.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
 }
 
-/// Where a reservation comes from.
+/// The origin of a reservation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ReservationKind {
     /// The agent's command line.
@@ -217,15 +225,15 @@ pub struct Labels(Short<Label>);
 /// One label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Label {
-    /// Its key.
+    /// The label key.
     pub key: Text,
-    /// Its value, if any.
+    /// The optional label value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<Text>,
 }
 
 impl Labels {
-    /// Whether there is none.
+    /// Returns whether there are no labels.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -256,16 +264,16 @@ impl Serialize for Labels {
     }
 }
 
-/// What a `disk` resource is made of.
+/// The disk info of a `disk` resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Disk {
-    /// Where it physically comes from; none means the agent's work directory (ROOT).
+    /// The physical source. `None` means the agent's work directory (ROOT).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<Box<DiskSource>>,
     /// Presence makes it a persistent volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistence: Option<Persistence>,
-    /// How a task sees the volume; not part of the identity.
+    /// The mount in a task's sandbox. It is not part of the identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<VolumeMount>,
 }
@@ -292,7 +300,7 @@ pub struct DiskSource {
     pub vendor: Option<String>,
 }
 
-/// Kinds of disk source (spec §1.4).
+/// The type of a disk source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum DiskSourceKind {
     /// A directory, divisible.
@@ -301,21 +309,21 @@ pub enum DiskSourceKind {
     Mount,
     /// A block device.
     Block,
-    /// Input of storage plugins.
+    /// Raw capacity for storage plugins.
     Raw,
 }
 
-/// What makes a disk a persistent volume.
+/// The id and creator of a persistent volume.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Persistence {
     /// Unique per reservation role on the agent.
     pub id: VolumeId,
-    /// Who created it; not part of the identity.
+    /// The creator. It is not part of the identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<Principal>,
 }
 
-/// How a volume appears in a sandbox.
+/// The mount of a volume in a sandbox.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VolumeMount {
     /// Path in the sandbox.

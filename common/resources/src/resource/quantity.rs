@@ -1,6 +1,5 @@
-//! Amounts per name, detached from any agent: quantities (absent means nothing) and limits
-//! (absent means unlimited), and the chopping of resources to them. Quota uses them. Must not
-//! know of roles.
+//! Amounts by resource name, as used by quota: quantities (absent means zero) and limits (absent
+//! means unlimited). Also shrinks resources to fit them.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +13,7 @@ use crate::resource::value::{Scalar, Value, ValueKind};
 use crate::set::Resources;
 use crate::types::truncate;
 
-/// Why a text is no list of amounts.
+/// A malformed list of quantities or limits.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidQuantities {
     /// Not `name:value`.
@@ -23,15 +22,15 @@ pub enum InvalidQuantities {
     /// The value is malformed.
     #[error("invalid value of '{}': {reason}", truncate::text(name))]
     Value {
-        /// Whose value.
+        /// The resource name.
         name: String,
-        /// What is wrong.
+        /// The parse error.
         reason: InvalidValue,
     },
-    /// The value is no number, negative, or too large.
+    /// The value is not a number, or is negative or too large.
     #[error("value '{}' of '{}' is no amount", truncate::text(text), truncate::text(name))]
     NotScalar {
-        /// Whose value.
+        /// The resource name.
         name: String,
         /// The value.
         text: String,
@@ -49,7 +48,8 @@ impl Resources {
         let named = self.iter().filter(|resource| resource.name == name);
         named.filter_map(|resource| resource.value.as_scalar()).reduce(Scalar::saturating_add)
     }
-    /// Sums per name: amounts, counts of numbers and items. A shared volume counts once.
+    /// Returns the total per name. Ranges and sets count their elements; a shared volume counts
+    /// once.
     #[must_use]
     pub fn quantities(&self) -> BTreeMap<String, Scalar> {
         let mut sums: BTreeMap<String, Value> = BTreeMap::new();
@@ -61,8 +61,7 @@ impl Resources {
         }
         sums.into_iter().map(|(name, sum)| (name, sum.quantity())).collect()
     }
-    /// The amounts alone: name and size, without reservations, disks and markers. A shared
-    /// volume counts once.
+    /// Returns the scalars stripped to name and amount. A shared volume counts once.
     #[must_use]
     pub fn stripped_scalars(&self) -> Self {
         let amounts = self.iter().filter(|resource| resource.value.as_scalar().is_some());
@@ -81,10 +80,10 @@ impl Resources {
 pub struct Quantities(BTreeMap<String, Scalar>);
 
 impl Quantities {
-    /// Reads `cpus:4;mem:512`. Repeated names add up.
+    /// Parses `cpus:4;mem:512`. Repeated names add up.
     ///
     /// # Errors
-    /// Says what is wrong with the first bad item.
+    /// Reports the first invalid item.
     pub fn parse(text: &str) -> Result<Self, InvalidQuantities> {
         let mut sum = Self::default();
         for item in items(text) {
@@ -102,7 +101,7 @@ impl Quantities {
     pub fn iter(&self) -> impl Iterator<Item = (&str, Scalar)> {
         self.0.iter().map(|(name, amount)| (name.as_str(), *amount))
     }
-    /// Whether there is none.
+    /// Returns whether there are no amounts.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -114,7 +113,7 @@ impl Quantities {
             *sum = sum.saturating_add(*amount);
         }
     }
-    /// Subtracts; what would be negative vanishes.
+    /// Subtracts `other`, removing amounts that reach zero.
     pub fn subtract(&mut self, other: &Self) {
         for (name, taken) in other.iter() {
             let Some(amount) = self.0.get_mut(name) else { continue };
@@ -150,16 +149,16 @@ impl From<&Resources> for Quantities {
     }
 }
 
-/// Upper bounds per name; zero means nothing at all.
+/// Upper bounds per name. A limit of zero allows nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Limits(pub BTreeMap<String, Scalar>);
 
 impl Limits {
-    /// Reads `cpus:4;mem:0`.
+    /// Parses `cpus:4;mem:0`.
     ///
     /// # Errors
-    /// Says what is wrong with the first bad item.
+    /// Reports the first invalid or repeated item.
     pub fn parse(text: &str) -> Result<Self, InvalidQuantities> {
         let mut limits = BTreeMap::new();
         for item in items(text) {
@@ -170,7 +169,7 @@ impl Limits {
         }
         Ok(Self(limits))
     }
-    /// Whether whatever stays within `other` stays within these too.
+    /// Returns whether `other` is at least as strict as these limits.
     #[must_use]
     pub fn contains(&self, other: &Self) -> bool {
         self.0.iter().all(|(name, limit)| other.0.get(name).is_some_and(|other| other <= limit))
@@ -180,7 +179,7 @@ impl Limits {
     pub fn contains_quantities(&self, quantities: &Quantities) -> bool {
         self.0.iter().all(|(name, limit)| quantities.get(name) <= *limit)
     }
-    /// What is left of the limits, never below zero.
+    /// Reduces the limits by `quantities`, stopping at zero.
     pub fn subtract(&mut self, quantities: &Quantities) {
         for (name, taken) in quantities.iter() {
             if let Some(limit) = self.0.get_mut(name) {
@@ -211,7 +210,8 @@ fn items(text: &str) -> impl Iterator<Item = Result<(String, Scalar), InvalidQua
 }
 
 impl Resource {
-    /// As much of it as `amount` allows: all, a part when it is divisible, or none.
+    /// Shrinks the resource to at most `amount`. Returns `None` if it is too large and cannot be
+    /// split.
     #[must_use]
     pub fn shrunk_to(&self, amount: Scalar) -> Option<Self> {
         if self.value.quantity() <= amount {
@@ -224,7 +224,7 @@ impl Resource {
 }
 
 impl Resources {
-    /// At most these amounts of each name; names without an amount go.
+    /// Shrinks the set to at most these amounts, dropping names that have none.
     #[must_use]
     pub fn shrunk_to_quantities(&self, target: &Quantities) -> Self {
         let mut left = target.clone();
@@ -237,7 +237,7 @@ impl Resources {
         }
         kept
     }
-    /// At most the limits; names without a limit stay.
+    /// Shrinks the set to the limits, keeping names that have none.
     #[must_use]
     pub fn shrunk_to_limits(&self, target: &Limits) -> Self {
         let mut left = target.clone();
@@ -255,8 +255,8 @@ impl Resources {
         }
         kept
     }
-    /// Resources that make up `targets` whatever their reservations: those of the same role
-    /// first, then unreserved ones, then any.
+    /// Finds resources that cover `targets`, ignoring reservations. Prefers the same role, then
+    /// unreserved resources, then any.
     #[must_use]
     pub fn find(&self, targets: &Self) -> Option<Self> {
         let mut left = self.clone();

@@ -1,22 +1,23 @@
-//! Bytes that compare as the values do: one `memcmp` instead of a walk over both values. A text
-//! ends with 0, so that a shorter one comes first; its own bytes 0 and 1 become 1,1 and 1,2.
-//! An absent value is 0, a present one 1 and the value; a list is 1 before each element and
-//! 0 at its end. Stable ids are hashes of these bytes: the layout never changes.
+//! An order-preserving byte encoding, so that values compare with one `memcmp`. Stable ids and
+//! digests hash these bytes, so the layout must never change.
+//!
+//! A string ends with 0, and its bytes 0 and 1 are escaped as 1,1 and 1,2. An option is 0, or 1 and
+//! the value. A list has 1 before each element and ends with 0.
 
 use crate::resource::value::{Value, ValueKind};
 use crate::resource::{DiskSource, DiskSourceKind, Labels, Reservation, ReservationKind};
 
-/// Room for the identity of a reserved resource with a label, without a second allocation.
+/// Initial capacity, enough for a reserved resource with one label.
 const TYPICAL_BYTES: usize = 96;
 
-/// Collects the bytes.
+/// Builds an order-preserving key.
 pub(crate) struct Encoder(Vec<u8>);
 
 impl Encoder {
     pub(crate) fn new() -> Self {
         Self(Vec::with_capacity(TYPICAL_BYTES))
     }
-    /// Forgets what it has collected, and keeps the room.
+    /// Clears the buffer, keeping its capacity.
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
@@ -33,7 +34,7 @@ impl Encoder {
         self.byte(u8::from(flag));
     }
     pub(crate) fn text(&mut self, text: &str) {
-        // Without an end on the way, many bytes are looked at in one step.
+        // A fold without early exit can be vectorized.
         if text.bytes().fold(u8::MAX, u8::min) > 1 {
             self.0.extend_from_slice(text.as_bytes());
         } else {
@@ -103,7 +104,7 @@ impl Encoder {
     pub(crate) fn value(&mut self, value: &Value) {
         self.kind(value.kind());
         match value {
-            // The sign bit turned, so that negative numbers come before positive ones.
+            // Flip the sign bit, so that negative numbers sort first.
             Value::Scalar(scalar) => {
                 let bits = scalar.milli().cast_unsigned() ^ (1 << 63);
                 self.0.extend(bits.to_be_bytes());
@@ -136,7 +137,7 @@ mod tests {
             left in "[\0\u{1}\u{2}aé]{0,4}",
             right in "[\0\u{1}\u{2}aé]{0,4}",
         ) {
-            // Followed by another field: a text must end before the next begins.
+            // Append another field, to check that the terminator decides the order first.
             let pair = |text: &str, next: u8| encoded(|e| { e.text(text); e.byte(next); });
             prop_assert_eq!(
                 pair(&left, 0).cmp(&pair(&right, 1)),

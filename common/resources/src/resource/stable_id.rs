@@ -1,7 +1,6 @@
-//! Names that outlive a restart, a failover and a new version: of a reservation and of a volume
-//! on an agent. A reservation has no id on the wire; what Mesos merges is one reservation, so
-//! its name is a hash of the agent and the reservation stack, and amounts add up under it
-//! (`Resources::by_reservation`).
+//! Ids of reservations and volumes that are stable across restarts, failovers and upgrades. Mesos
+//! has no reservation id, so Holdfast derives one by hashing the agent id and the reservation
+//! stack.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,28 +15,28 @@ use crate::types::id::{AgentId, InvalidId, VolumeId};
 use crate::types::role::{InvalidRole, Role};
 use crate::types::truncate;
 
-/// What the text of every reservation id begins with.
+/// Prefix of every reservation id.
 const PREFIX: &str = "rsv-";
-/// Digits of a reservation id: of 10^9 reservations no two share 96 bits by chance.
+/// Hex digits in a reservation id. 96 bits make a collision among 10^9 reservations negligible.
 const DIGITS: usize = 24;
-/// The layout that is hashed; another one would be another number.
+/// Version of the hashed layout.
 const LAYOUT: u8 = 1;
 
-/// Name of a reservation on an agent: `rsv-` and 24 hexadecimal digits.
+/// The id of a reservation on an agent: `rsv-` and 24 hex digits.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ReservationId(String);
 
-/// Why a text is no name of a reservation.
+/// A malformed reservation id.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("'{}' is no reservation id such as {PREFIX}0123456789abcdef01234567", truncate::text(.0))]
 pub struct InvalidReservationId(pub String);
 
 impl ReservationId {
-    /// Checks the form: whether such a reservation exists is for the state.
+    /// Parses an id. It does not check that the reservation exists.
     ///
     /// # Errors
-    /// On any other text.
+    /// Fails unless the text is `rsv-` and 24 lowercase hex digits.
     pub fn parse(text: impl Into<String>) -> Result<Self, InvalidReservationId> {
         let text: String = text.into();
         let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
@@ -54,9 +53,8 @@ impl ReservationId {
     }
 }
 
-/// The name of the reservation that this stack is on this agent: the same for every resource
-/// under it, whatever its name and amount. Labels have no order. An empty stack is what nobody
-/// reserved, and has a name too.
+/// Returns the id of a reservation stack on an agent. It is the same for all resources under that
+/// stack, and independent of label order. The empty stack has an id too.
 #[must_use]
 pub fn reservation_id(agent_id: &AgentId, stack: &[Reservation]) -> ReservationId {
     let mut encoder = Encoder::new();
@@ -64,7 +62,7 @@ pub fn reservation_id(agent_id: &AgentId, stack: &[Reservation]) -> ReservationI
     encoder.text(agent_id.as_str());
     encoder.reservations(stack);
     let hash = fnv(encoder.finish());
-    // The upper bits of this hash depend on few of the bytes: they are folded in, not cut off.
+    // The upper bits of FNV depend on few input bytes, so XOR-fold the hash instead of truncating.
     let short = (hash ^ (hash >> 96)) & ((1 << 96) - 1);
     ReservationId(format!("{PREFIX}{short:0DIGITS$x}"))
 }
@@ -95,35 +93,35 @@ impl From<ReservationId> for String {
     }
 }
 
-/// Name of a volume: an id is unique per reservation role on each agent. As text
-/// `<agent>/<role>/<id>`; neither the agent nor the id holds a `/`, the role may.
+/// Identifies a volume in the cluster, written `<agent>/<role>/<id>`. Only the role can contain
+/// `/`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct VolumeKey {
-    /// Where it is.
+    /// The agent that stores the volume.
     pub agent_id: AgentId,
-    /// Whose it is: the role of the top reservation.
+    /// The role of the top reservation.
     pub role: Role,
-    /// Its own id.
+    /// The persistence id, unique per role on the agent.
     pub volume_id: VolumeId,
 }
 
-/// Why a text is no name of a volume.
+/// A malformed volume key.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidVolumeKey {
     /// Not three parts.
     #[error("'{}' is no volume such as <agent>/<role>/<id>", truncate::text(.0))]
     Parts(String),
-    /// The agent or the volume has no valid id.
+    /// The agent id or volume id is invalid.
     #[error(transparent)]
     Id(#[from] InvalidId),
-    /// The role is none.
+    /// The role is invalid.
     #[error(transparent)]
     Role(#[from] InvalidRole),
 }
 
 impl VolumeKey {
-    /// The name of this resource, when it is a volume.
+    /// Returns the key of a volume, or `None` for other resources.
     #[must_use]
     pub fn of(agent_id: &AgentId, volume: &Resource) -> Option<Self> {
         let (role, volume_id) = volume.reservation_role().zip(volume.volume_id())?;
@@ -180,7 +178,7 @@ mod tests {
         }
     }
 
-    /// Names that users have written down: none of these may ever change.
+    /// Users store these ids, so they must never change.
     #[test]
     fn names_of_reservations_are_for_ever() {
         #[track_caller]

@@ -1,5 +1,4 @@
-//! The reservations that lie on a resource, one on top of the other. Whoever copies a resource
-//! shares its stack. What each level says is in `resource.rs`. Next: `resource.rs`.
+//! The reservation stack of a resource. Clones share it.
 
 use std::fmt;
 use std::ops::Deref;
@@ -11,23 +10,23 @@ use triomphe::Arc;
 use crate::containers::small_list::Short;
 use crate::resource::Reservation;
 
-/// A reservation stack, bottom first; empty means unreserved. One word, and one block of memory
-/// for a reservation with a label.
+/// A reservation stack, bottom first; empty means unreserved. It is one word, and needs a single
+/// allocation for one reservation with one label.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(from = "Vec<Reservation>")]
 pub struct Stack(Option<Arc<Short<Reservation>>>);
 
 impl Stack {
-    /// Whether there is none.
+    /// Returns whether there are no reservations.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_none()
     }
-    /// Lays one more on top.
+    /// Pushes a reservation on top.
     pub fn push(&mut self, reservation: Reservation) {
         *self = self.iter().cloned().chain([reservation]).collect();
     }
-    /// Takes the top one off.
+    /// Removes the top reservation.
     pub fn pop(&mut self) {
         if let Some((_, rest)) = self.split_last() {
             *self = rest.iter().cloned().collect();

@@ -1,10 +1,9 @@
-//! Where the directory of a persistent volume is (spec §7.6). Pure text: nothing is looked at.
+//! Computes the directory of a persistent volume, without accessing the file system.
 
 use crate::resource::{DiskSourceKind, Resource};
 
-/// Path of the volume's directory; roots that are relative lie below `work_dir`. `None` for
-/// what has no directory: no volume, no reservation, a BLOCK or RAW disk, a source without
-/// a root.
+/// Returns the volume's directory. Relative roots are resolved against `work_dir`. Returns `None`
+/// for non-volumes, unreserved disk, BLOCK and RAW disks, and sources without a root.
 #[must_use]
 pub fn volume_path(work_dir: &str, volume: &Resource) -> Option<String> {
     let id = volume.volume_id()?;
@@ -25,7 +24,7 @@ pub fn volume_path(work_dir: &str, volume: &Resource) -> Option<String> {
     Some(format!("{root}/volumes/roles/{role}/{id}"))
 }
 
-/// The root without a slash at its end: the empty text stands for `/`.
+/// Returns the absolute root without a trailing slash, so `/` becomes the empty string.
 fn absolute(work_dir: &str, root: &str) -> String {
     let root = root.trim_end_matches('/');
     if root.is_empty() || root.starts_with('/') {

@@ -1,6 +1,5 @@
-//! What an operation does to the few entries that it touches: as they are, and as they become.
-//! Computed beside the set and put into it at the end, so that a refusal leaves it as it was.
-//! Costs what the operation is long. What the steps are is in `conversion.rs`.
+//! The before and after of the entries that one operation touches. A delta is computed separately
+//! and applied last, so a rejected operation leaves the set unchanged.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +10,13 @@ use crate::resource::value::Scalar;
 use crate::resource::{DiskSource, Resource};
 use crate::set::Resources;
 
-/// Entries of a set, by key, each once.
+/// The touched entries, sorted by key and without duplicates.
 #[derive(Default)]
 pub(crate) struct Exchange {
     entries: Vec<Entry>,
 }
 
-/// One entry; none where nothing is.
+/// One touched entry. `None` means absent.
 pub(crate) struct Entry {
     pub(crate) key: Key,
     pub(crate) before: Option<Held>,
@@ -34,11 +33,11 @@ impl Entry {
     }
 }
 
-/// What a step lacks.
+/// A failed conversion step.
 pub(crate) enum Lacking {
-    /// The first of what it consumes that is not there.
+    /// The first consumed resource that is missing.
     Missing(Box<Resource>),
-    /// All else.
+    /// Any other error.
     Other(Unconvertible),
 }
 
@@ -48,7 +47,7 @@ impl From<Unconvertible> for Lacking {
     }
 }
 
-/// A step with the keys of what it touches.
+/// A conversion with the keys of its resources.
 pub(crate) struct Step<'a> {
     consumed: Vec<(Key, &'a Resource)>,
     converted: Vec<(Key, &'a Resource)>,
@@ -72,7 +71,7 @@ impl<'a> Step<'a> {
 }
 
 impl Exchange {
-    /// The entries that the steps touch, as `held` says that they are.
+    /// Creates an empty delta over the entries that the steps touch, reading them with `stored`.
     pub(crate) fn of<'a>(steps: &[Step<'_>], held: impl Fn(&Key) -> Option<&'a Held>) -> Self {
         let mut keys: Vec<&Key> = steps.iter().flat_map(Step::keys).collect();
         keys.sort_unstable_by_key(|key| key.as_bytes());
@@ -87,9 +86,9 @@ impl Exchange {
         &self.entries
     }
 
-    /// Takes what a step consumes and adds what it makes.
+    /// Subtracts the resources that a step consumes and adds those it produces.
     pub(crate) fn convert(&mut self, step: &Step<'_>) -> Result<(), Lacking> {
-        // Equal ones are taken together. What is next to nothing is taken from nothing.
+        // Merge the consumed resources first, so that duplicates add up. Empty ones are skipped.
         let merged: Option<Resources> = (step.consumed.len() > 1)
             .then(|| step.consumed.iter().map(|(_, resource)| *resource).collect());
         match (&merged, &step.consumed[..]) {
@@ -116,7 +115,7 @@ impl Exchange {
         Ok(())
     }
 
-    /// Whether no share and no copy of a destroyed volume is left.
+    /// Checks that no share or copy of a destroyed volume remains.
     pub(crate) fn destroyed(&self, step: &Step<'_>) -> Result<(), Unconvertible> {
         let left = |(key, volume): &(Key, &Resource)| {
             let held = self.at(key).filter(|held| held.resource.value == volume.value);
@@ -132,8 +131,8 @@ impl Exchange {
         }
     }
 
-    /// Quantities stay what they were, per name and physical origin: the check before the new
-    /// value is swapped in.
+    /// Checks that the quantity per name and disk source is unchanged. This is the last check
+    /// before a delta is applied.
     pub(crate) fn conserved(&self) -> Result<(), Unconvertible> {
         // Each value is the sum before and the sum after.
         let mut sums: BTreeMap<(&str, Option<&DiskSource>), [Option<Scalar>; 2]> = BTreeMap::new();
@@ -147,7 +146,7 @@ impl Exchange {
             }
         }
         let changed = sums.iter().filter(|(_, [before, after])| before != after);
-        // What was there before is named first.
+        // Prefer to report a resource that existed before.
         match changed.min_by_key(|(of, [before, _])| (before.is_none(), **of)) {
             Some(((name, _), _)) => Err(Unconvertible::NotConserved { name: (*name).to_owned() }),
             None => Ok(()),

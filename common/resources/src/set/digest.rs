@@ -1,11 +1,8 @@
-//! A hash of a set of resources that master and agent compare at registration. Both compute
-//! it from the same bytes, so an unequal hash means unequal sets. No defence against forgers.
-//! `stable.rs` makes names of the same hash.
+//! Non-cryptographic hashes of a resource set, which master and agent compare at registration.
 //!
-//! There are two kinds. That of the texts is what every version knows. It takes milliseconds for
-//! each megabyte, and masters compare on the thread that also answers their leader. So a large set
-//! is told by a quick one, of the bytes that it is ordered by anyway. Neither may ever change: they
-//! stand in the log.
+//! The text digest is understood by every version, but takes milliseconds per megabyte, and masters
+//! compute it on the thread that also responds to the leader. Large sets therefore use the quick
+//! digest, which hashes the identity keys. Both are stored in the log and must never change.
 
 use std::fmt::{self, Write};
 use std::hash::Hasher as _;
@@ -17,14 +14,14 @@ use crate::resource::{Resource, VolumeMode};
 use crate::set::Resources;
 use crate::types::id::Principal;
 
-/// Bytes of all identities of a set from which on it is large.
+/// Total size of the identity keys from which a set uses the quick digest.
 const LARGE_BYTES: usize = 256 << 10;
 
 const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
 const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
 
 impl Resources {
-    /// FNV-1a (128 bits) over the sorted texts of its entries, one a line.
+    /// Returns 128-bit FNV-1a over the sorted text lines of the entries.
     #[must_use]
     pub fn digest(&self) -> u128 {
         let mut lines: Vec<String> =
@@ -33,8 +30,8 @@ impl Resources {
         fnv(lines.iter().flat_map(|line| line.bytes()))
     }
 
-    /// XXH64 over its entries in their order, at the speed at which memory is read. Tells apart
-    /// what [`Self::digest`] does.
+    /// Returns XXH64 over the encoded entries. It covers the same fields as [`Self::digest`] and is
+    /// much faster.
     #[must_use]
     pub fn quick_digest(&self) -> u128 {
         let (mut hasher, mut encoder) = (XxHash64::with_seed(0), Encoder::new());
@@ -47,7 +44,7 @@ impl Resources {
         hasher.finish().into()
     }
 
-    /// What an agent tells of this total: the quick digest where it is large.
+    /// Returns the digest that an agent reports: the quick one if the set is large.
     #[must_use]
     pub fn told_digest(&self) -> u128 {
         let (mut encoder, mut bytes) = (Encoder::new(), 0);
@@ -58,20 +55,21 @@ impl Resources {
         if is_large { self.quick_digest() } else { self.digest() }
     }
 
-    /// Whether this is its digest, of either kind. Costs what that kind does.
+    /// Returns whether `digest` matches, computing only the kind that it belongs to.
     #[must_use]
     pub fn has_digest(&self, digest: u128) -> bool {
         digest == if is_quick(digest) { self.quick_digest() } else { self.digest() }
     }
 }
 
-/// Whether a digest is a quick one: those have 64 bits. One of texts is as short once in 2^64.
+/// Returns whether a digest is a quick one, which has 64 bits. A text digest is that small with
+/// probability 2^-64.
 #[must_use]
 pub const fn is_quick(digest: u128) -> bool {
     digest >> u64::BITS == 0
 }
 
-/// What of a resource its key leaves out.
+/// Encodes the fields that the identity key omits.
 fn beside_identity(encoder: &mut Encoder, resource: &Resource) {
     encoder.value(&resource.value);
     encoder.optional_text(resource.creator().map(Principal::as_str));
@@ -88,10 +86,10 @@ pub(crate) fn fnv(bytes: impl IntoIterator<Item = u8>) -> u128 {
     bytes.into_iter().fold(OFFSET_BASIS, step)
 }
 
-/// The text of the resource, with what that leaves out.
+/// Formats an entry, including the fields that `Display` omits.
 fn line(resource: &Resource, count: u64) -> String {
     let mut line = String::new();
-    write_line(&mut line, resource, count).expect("a String takes every write");
+    write_line(&mut line, resource, count).expect("writing to a String cannot fail");
     line
 }
 

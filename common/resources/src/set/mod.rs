@@ -1,10 +1,10 @@
-//! Sets of resources and their arithmetic (spec §1.6). Adding, subtracting and looking up one
-//! resource takes what its identity is long, however large the set; a clone costs a counter, and
-//! shares with its original what neither has changed since. Must not know of operations: those
-//! are in `conversion.rs`; sums are in `quantity.rs`.
+//! Sets of resources and their arithmetic. A set is a persistent trie keyed by resource identity:
+//! adding, subtracting or finding a resource is independent of the set's size, and clones are O(1).
+//! It serializes deterministically, as a list of (resource, count) in key order.
 //!
-//! Serialized as a list of (resource, count) in the order of the identities: the same set
-//! gives the same bytes.
+//! - `delta`: the entries that one operation changes
+//! - `reverse_diff`: an earlier state of a set, stored as differences
+//! - `digest`: hashes by which master and agent compare sets
 
 pub(crate) mod delta;
 pub mod digest;
@@ -23,8 +23,8 @@ use crate::resource::stack::Stack;
 use crate::types::id::VolumeId;
 use crate::types::role::Role;
 
-/// A set of resources. What may merge is merged; what may not (volumes, MOUNT, BLOCK and RAW
-/// with an id) stands side by side; a shared volume is one entry with a number of shares.
+/// A set of resources. Compatible resources merge. Indivisible ones (volumes, MOUNT, BLOCK, and RAW
+/// with an id) stay separate, and a shared volume is one entry with a share count.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<(Resource, u64)>", into = "Vec<(Resource, u64)>")]
 pub struct Resources {
@@ -37,32 +37,32 @@ impl Resources {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Whether nothing is in it.
+    /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
-    /// How many separate objects are in it; a shared volume is one, however many its shares.
+    /// Returns the number of resources, counting a shared volume once.
     #[must_use]
     pub fn len(&self) -> usize {
         self.iter().count()
     }
-    /// The separate objects. A shared volume comes once, equal indivisible ones each.
+    /// Iterates over the resources: a shared volume once, and each copy of an indivisible resource.
     pub fn iter(&self) -> impl Iterator<Item = &Resource> {
         self.held().flat_map(|held| held.objects())
     }
-    /// The separate objects, a shared volume as many times as it has shares: what makes an
-    /// equal set when each is added.
+    /// Like `iter`, but yields a shared volume once per share. Collecting the result gives an equal
+    /// set.
     pub fn iter_with_shares(&self) -> impl Iterator<Item = &Resource> {
         self.held().flat_map(|held| (0..held.count).map(|_| &*held.resource))
     }
-    /// The entries: a resource, and its shares or equal copies.
+    /// Iterates over the distinct resources with their share or copy counts.
     pub fn entries(&self) -> impl Iterator<Item = (&Resource, u64)> {
         self.held().map(|held| (&*held.resource, held.count))
     }
 
-    /// Adds one. Nameless and empty ones are ignored. Where an equal volume stands already,
-    /// the mount and the creator of the first one stay.
+    /// Adds a resource, ignoring empty ones. If an equal volume exists, its mount and creator are
+    /// kept.
     pub fn add(&mut self, resource: &Resource) {
         self.add_counted(resource, 1, || Held::new(resource, 1));
     }
@@ -75,7 +75,7 @@ impl Resources {
             self.add_counted(&held.resource, held.count, || held.clone());
         }
     }
-    /// `entry` is that of the resource, should it have none yet.
+    /// Adds `count` copies. Calls `entry` only if the set has no matching entry yet.
     fn add_counted(&mut self, resource: &Resource, count: u64, entry: impl FnOnce() -> Held) {
         if resource.is_nothing() || count == 0 {
             return;
@@ -87,8 +87,8 @@ impl Resources {
         }
     }
 
-    /// Subtracts one. What is not there is not subtracted; a rest that is empty or negative
-    /// vanishes; an indivisible one goes as a whole or not at all.
+    /// Subtracts a resource if present, dropping an empty or negative remainder. An indivisible
+    /// resource is removed whole or not at all.
     pub fn subtract(&mut self, resource: &Resource) {
         self.subtract_counted(resource, 1);
     }
@@ -112,20 +112,20 @@ impl Resources {
         }
     }
 
-    /// Whether one resource is in it as a whole.
+    /// Returns whether the set contains all of `resource`.
     #[must_use]
     pub fn contains_one(&self, resource: &Resource) -> bool {
         self.contains_counted(resource, 1)
     }
-    /// Whether all of another set is in it, as many shares and copies included.
+    /// Returns whether the set contains `other`, including share and copy counts.
     ///
-    /// Mesos lets one MOUNT disk stand for two equal ones here; then a conversion would make
-    /// disk out of nothing, so copies are counted for every indivisible resource.
+    /// Mesos lets one MOUNT disk satisfy two equal ones here. A conversion could then create disk,
+    /// so Holdfast counts the copies of every indivisible resource.
     #[must_use]
     pub fn contains(&self, other: &Self) -> bool {
         other.missing_in(self).is_none()
     }
-    /// The first entry that another set does not have, or not as much of.
+    /// Returns the first entry that `available` does not fully contain.
     pub(crate) fn missing_in(&self, available: &Self) -> Option<&Resource> {
         if self.held.is_clone_of(&available.held) {
             return None;
@@ -137,8 +137,8 @@ impl Resources {
         resource.value.is_empty()
             || self.entry_of(resource).is_some_and(|held| held.contains(&resource.value, count))
     }
-    /// How often exactly this resource is in it: shares of a shared volume, copies of an equal
-    /// indivisible one, 0 for a part of a larger one.
+    /// Returns the shares or copies of exactly this resource, or 0 if it is only part of a larger
+    /// one.
     #[must_use]
     pub fn count(&self, resource: &Resource) -> u64 {
         let equal = self.entry_of(resource).filter(|held| held.resource.value == resource.value);
@@ -166,47 +166,46 @@ impl Resources {
         overlap
     }
 
-    /// A volume by its name: the reservation role and the id.
+    /// Finds a volume by reservation role and id.
     #[must_use]
     pub fn find_volume(&self, role: &Role, id: &VolumeId) -> Option<&Resource> {
         let name = Key::of_volume(role, id);
         self.held.starting_with(&name).next().map(|(held, ())| &*held.resource)
     }
-    /// All persistent volumes, by role and id. The other resources cost nothing.
+    /// Iterates over the persistent volumes by role and id, without scanning other resources.
     pub fn volumes(&self) -> impl Iterator<Item = &Resource> {
         self.held.starting_with(Key::VOLUMES).flat_map(|(held, ())| held.objects())
     }
-    /// What is reserved by `stack` or refines it and is of the kind of `like`, but for volumes. The
-    /// other resources cost nothing.
+    /// Returns the non-volume resources of the same name and type as `like` that are reserved by
+    /// `stack` or a refinement of it. Does not scan other resources.
     pub fn under(&self, stack: &Stack, like: &Resource) -> Vec<&Resource> {
         let under = self.held.starting_with(&Key::of_stack(like, stack));
         under.map(|(held, ())| &*held.resource).collect()
     }
-    /// Those whose top reservation is for `role`.
+    /// Returns the resources whose top reservation is for `role`.
     #[must_use]
     pub fn reserved(&self, role: &Role) -> Self {
         self.filter(|resource| resource.reservation_role() == Some(role))
     }
-    /// Those without a reservation.
+    /// Returns the unreserved resources.
     #[must_use]
     pub fn unreserved(&self) -> Self {
         self.filter(|resource| !resource.is_reserved())
     }
-    /// The reserved ones by reservation role.
+    /// Groups the reserved resources by role.
     #[must_use]
     pub fn reservations(&self) -> BTreeMap<Role, Self> {
         let mut owners = self.iter().filter_map(Resource::reservation_role);
         match owners.next() {
             None => BTreeMap::new(),
-            // What is filtered shares the branches of its tree too.
+            // With a single role, filtering can also share the trie's branches.
             Some(only) if owners.all(|owner| owner == only) => {
                 BTreeMap::from([(only.clone(), self.reserved(only))])
             }
             Some(_) => self.grouped(|resource| resource.reservation_role().cloned()),
         }
     }
-    /// The reserved ones by reservation stack: each group is one reservation to its owner,
-    /// whose amounts add up (`stable.rs` names it).
+    /// Groups the reserved resources by stack. Each group is one reservation; see `stable_id.rs`.
     #[must_use]
     pub fn by_reservation(&self) -> BTreeMap<Stack, Self> {
         self.grouped(|resource| resource.is_reserved().then(|| resource.reservations.clone()))
@@ -220,13 +219,13 @@ impl Resources {
         }
         groups
     }
-    /// What an agent must checkpoint: dynamic reservations and volumes.
+    /// Returns the resources that an agent must checkpoint: dynamic reservations and volumes.
     #[must_use]
     pub fn checkpointed(&self) -> Self {
         self.filter(Resource::needs_checkpoint)
     }
-    /// Those that `wanted` holds for, with their shares. Costs a look at each, and a step for
-    /// each that is kept or each that is left out, whichever are fewer.
+    /// Returns the entries that satisfy `wanted`. Builds the result by insertion or removal,
+    /// whichever needs fewer updates.
     #[must_use]
     pub fn filter(&self, wanted: impl Fn(&Resource) -> bool) -> Self {
         let (kept, left): (Vec<_>, Vec<_>) = self.held().partition(|held| wanted(&held.resource));
@@ -239,7 +238,7 @@ impl Resources {
         }
         filtered
     }
-    /// The same set, in the memory of another one as far as the two are alike.
+    /// Returns an equal set that shares as much memory as possible with `other`.
     #[must_use]
     pub fn shared_with(&self, other: &Self) -> Self {
         let mut shared = other.clone();
@@ -251,7 +250,7 @@ impl Resources {
         }
         shared
     }
-    /// Keeps once the entries that another set has too. Costs what this one is long.
+    /// Shares the allocations of entries that `other` also has. Linear in the size of `self`.
     pub fn share_entries(&mut self, other: &Self) {
         for own in self.clone().held() {
             let key = own.bytes();
@@ -261,7 +260,7 @@ impl Resources {
             }
         }
     }
-    /// Every element changed; what becomes equal merges.
+    /// Maps every resource, merging those that become compatible.
     #[must_use]
     pub fn map(&self, change: impl Fn(&Resource) -> Resource) -> Self {
         let mut changed = Self::new();
@@ -275,22 +274,22 @@ impl Resources {
     fn entry_of(&self, resource: &Resource) -> Option<&Held> {
         if self.is_empty() { None } else { self.at(&identity(resource)) }
     }
-    /// The entry of an identity.
+    /// Returns the entry for an identity key.
     pub(crate) fn at(&self, key: &[u8]) -> Option<&Held> {
         self.held.entry(key).map(|(held, ())| held)
     }
-    /// The entries, by identity.
+    /// Iterates over the entries in key order.
     pub(crate) fn held(&self) -> impl Iterator<Item = &Held> {
         self.held.keys()
     }
-    /// Makes the entry of an identity this one, or none.
+    /// Sets or removes the entry for an identity key.
     pub(crate) fn put(&mut self, key: &[u8], held: Option<Held>) {
         match held {
             Some(held) => self.held.insert_at(key, held, ()),
             None => self.held.remove_at(key),
         }
     }
-    /// Puts what became of an exchange into its place.
+    /// Applies the changed entries of a delta.
     pub(crate) fn exchange(&mut self, exchange: &Exchange) {
         for entry in exchange.entries().iter().filter(|entry| !entry.is_unchanged()) {
             self.put(entry.key.as_bytes(), entry.after.clone());
@@ -298,7 +297,7 @@ impl Resources {
     }
 }
 
-/// The same identities with the same values and counts; mounts and creators do not matter.
+/// Compares identities, values and counts, ignoring volume mounts and creators.
 impl PartialEq for Resources {
     fn eq(&self, other: &Self) -> bool {
         let is_same = |(left, right): (&Held, &Held)| {

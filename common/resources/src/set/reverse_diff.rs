@@ -1,6 +1,5 @@
-//! What a set was before operations that it has had since, told by what differs alone: it takes
-//! as much memory as they touched, however large the set is, and each look at it is one at the
-//! set. Where nothing differs it is empty.
+//! An earlier state of a set, stored as the entries that differ. Its size depends on the operations
+//! applied since, not on the size of the set.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -16,18 +15,18 @@ use crate::resource::sort_key::Encoder;
 use crate::set::Resources;
 use crate::set::delta::{Entry, Exchange};
 
-/// What an operation did to a set, kept for the time when the earlier state follows. It saves
-/// work and says nothing, so that any two are equal.
+/// The cached delta of a pending operation, reused when the operation is confirmed. It is only a
+/// cache, so all values compare equal.
 #[derive(Clone, Default)]
 pub struct Trace(Option<Arc<Exchange>>);
 
 impl Trace {
     pub(crate) fn of(exchange: Exchange) -> Self {
-        // A launch touches nothing, and wants to be looked at again.
+        // A launch has an empty delta and must be checked again.
         Self((!exchange.entries().is_empty()).then(|| Arc::new(exchange)))
     }
-    /// The exchange, where it would come out the same: it follows from the operation and from
-    /// the entries that it begins with.
+    /// Returns the cached delta if its `before` entries still match, so recomputing would give the
+    /// same.
     fn on<'a>(&self, held: impl Fn(&Key) -> Option<&'a Held>) -> Option<Arc<Exchange>> {
         let is_here = |entry: &Entry| entry.before.as_ref() == held(&entry.key);
         self.0.clone().filter(|exchange| exchange.entries().iter().all(is_here))
@@ -48,15 +47,15 @@ impl fmt::Debug for Trace {
     }
 }
 
-/// The earlier state of a set. Only that set makes sense of it.
+/// The earlier state of a set. It is only meaningful together with that set.
 #[derive(Clone, Default)]
 pub struct Earlier {
-    /// The entries that differ, as they were; none where there was nothing.
+    /// The old values of the entries that differ. `None` means that the entry did not exist.
     entries: Trie<Key, Option<Held>>,
 }
 
 impl Earlier {
-    /// The earlier state as a set of its own. Costs what differs.
+    /// Reconstructs the earlier set, in time proportional to the diff.
     #[must_use]
     pub fn of(&self, set: &Resources) -> Resources {
         let mut earlier = set.clone();
@@ -65,7 +64,7 @@ impl Earlier {
         }
         earlier
     }
-    /// Its entries, as `of` would have them and in their order, without making the set.
+    /// Iterates over the earlier entries in order, without building the set.
     pub fn entries<'a>(&'a self, set: &'a Resources) -> impl Iterator<Item = (&'a Resource, u64)> {
         let mut differing = self.entries.iter().peekable();
         let mut now = set.held().peekable();
@@ -89,7 +88,7 @@ impl Earlier {
         });
         entries.flatten().map(|held| (&*held.resource, held.count))
     }
-    /// The entries of the earlier state that these resources are, or are parts of.
+    /// Returns the earlier entries that have the same identities as `touched`.
     #[must_use]
     pub fn part<'a>(
         &self,
@@ -102,11 +101,11 @@ impl Earlier {
         }
         part
     }
-    /// Applies an operation that the set has had already, and of which it may have left a trace.
-    /// Costs what the operation is long.
+    /// Advances the earlier state by an operation that `set` already includes, reusing its cached
+    /// delta if possible.
     ///
     /// # Errors
-    /// Says what is missing; all is then as it was.
+    /// Fails without changes if the operation does not apply to the earlier state.
     pub fn follow(
         &mut self,
         set: &Resources,
@@ -129,7 +128,7 @@ impl Earlier {
             }
         };
         let Ok(exchange) = exchange else {
-            // A launch changes nothing, and what does not apply is told by the set that lacks it.
+            // A launch only needs a check. For a failure, the check builds the detailed error.
             let (consumed, converted) = (operation.consumed(), operation.converted());
             return self.part(set, consumed.iter().chain(&converted)).check(operation);
         };
@@ -145,7 +144,7 @@ impl Earlier {
             }
         }
     }
-    /// The set goes through an exchange, and this stays what it is.
+    /// Records a delta applied to the set, so that the earlier state stays the same.
     pub(crate) fn stay(&mut self, exchange: &Exchange) {
         for Entry { key, before, after } in exchange.entries() {
             match self.entries.get(key) {
@@ -157,13 +156,13 @@ impl Earlier {
             }
         }
     }
-    /// The entry of a key, as it was.
+    /// Returns the earlier entry for a key.
     fn at<'a>(&'a self, set: &'a Resources, key: &Key) -> Option<&'a Held> {
         self.entries.get(key).map_or_else(|| set.at(key.as_bytes()), Option::as_ref)
     }
 }
 
-/// The same differences.
+/// Compares the differences.
 impl PartialEq for Earlier {
     fn eq(&self, other: &Self) -> bool {
         self.entries.len() == other.entries.len() && self.entries.iter().eq(other.entries.iter())

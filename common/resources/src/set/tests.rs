@@ -1,4 +1,4 @@
-//! What the laws of sets do not say: mounts, names of volumes, digests, memory.
+//! Tests of volume mounts, lookups, digests and memory sharing, which the property tests omit.
 
 use std::sync::Arc;
 
@@ -93,7 +93,7 @@ fn digests_tell_sets_apart() {
 
 #[test]
 fn digests_never_change() {
-    // What FNV-1a with 128 bits and XXH64 give for nothing.
+    // The FNV-1a and XXH64 hashes of empty input.
     assert_eq!(Resources::new().digest(), 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d);
     assert_eq!(Resources::new().quick_digest(), 0xef46_db37_51d8_e999);
     let set = Resources::from_iter([volume("ads", "v1", "a")]);

@@ -1,5 +1,4 @@
-//! What a framework says of itself (spec §1.9.1 `FrameworkInfo`), as far as anybody decides by
-//! it; the rest travels in `wire`. Must not know sessions or offers. Next: `task.rs`.
+//! The fields of `FrameworkInfo` that Holdfast acts on. The rest stays encoded in `wire`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,38 +16,38 @@ use crate::types::role::Role;
 pub struct FrameworkInfo {
     /// Shown to users.
     pub name: String,
-    /// Whom its tasks run as, unless they say.
+    /// The default user of its tasks.
     pub user: String,
-    /// Who it is; filled in from its authentication when it does not say.
+    /// The principal. Defaults to the authenticated one.
     pub principal: Option<Principal>,
     /// Roles that it wants offers for.
     pub roles: BTreeSet<Role>,
-    /// What it can cope with.
+    /// The declared capabilities.
     pub capabilities: BTreeSet<FrameworkCapability>,
     /// How long its tasks outlive its connection.
     pub failover_timeout: Duration,
     /// Whether its tasks outlive their agent's process.
     pub checkpoint: bool,
-    /// Where its scheduler runs.
+    /// The scheduler's host name.
     #[serde(default)]
     pub hostname: String,
-    /// Its own minimum of an offer per role, alternatives (`offer_filters`).
+    /// Alternative minimum offer sizes per role (`offer_filters`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub min_allocatable: BTreeMap<Role, Vec<Quantities>>,
-    /// `mesos.v1.FrameworkInfo` as it was given, without an id.
+    /// The original `mesos.v1.FrameworkInfo`, without an id.
     #[serde(default)]
     pub wire: Opaque,
 }
 
 impl FrameworkInfo {
-    /// Whether it can cope with this.
+    /// Returns whether the framework has a capability.
     #[must_use]
     pub fn has(&self, capability: FrameworkCapability) -> bool {
         self.capabilities.contains(&capability)
     }
-    /// `mesos.v1.FrameworkInfo` as others are told of it: with its id, and with what counts
-    /// where that is not what it said itself. On the wire a later field replaces an earlier
-    /// one, so that these follow what was given.
+    /// Returns the encoded `mesos.v1.FrameworkInfo` with its id and the effective user, checkpoint
+    /// flag and principal. These are appended, because in protobuf the last occurrence of a field
+    /// wins.
     #[must_use]
     pub fn named(&self, id: &FrameworkId) -> Opaque {
         const USER: u8 = 1 << 3 | LENGTH;
@@ -68,7 +67,7 @@ impl FrameworkInfo {
     }
 }
 
-/// The wire type of texts and messages.
+/// Protobuf wire type of length-delimited fields.
 const LENGTH: u8 = 2;
 
 fn field(wire: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
@@ -86,7 +85,8 @@ fn field(wire: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    /// The bytes are those of Mesos' numbers: user 1, id 3 (value 1), checkpoint 5, principal 8.
+    /// The expected bytes use Mesos' field numbers: user 1, id 3 (value 1), checkpoint 5, principal
+    /// 8.
     #[test]
     fn what_counts_follows_what_was_given() {
         let info = FrameworkInfo {
@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(given, info.wire.as_bytes());
         let (overlay, id_field) = rest.split_at(13);
         assert_eq!(overlay, b"\x0a\x04root\x28\x01\x42\x03ops");
-        // 200 bytes and their head of 3 are 203, which is 0xcb 0x01 on the wire.
+        // 200 bytes plus a 3-byte header is 203, or 0xcb 0x01 as a varint.
         assert_eq!(id_field[..6], [0x1a, 0xcb, 0x01, 0x0a, 0xc8, 0x01]);
         assert_eq!(&id_field[6..], id.as_str().as_bytes());
     }

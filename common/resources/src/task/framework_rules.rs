@@ -1,6 +1,5 @@
-//! The rules on what a framework says of itself (spec §3, §4.2), one function each, in the order
-//! in which they are checked. Must not know messages, nor who may have which role. Next:
-//! `task_rules.rs`.
+//! Validation of `FrameworkInfo`, one function per rule, in the order of checking. Authorization
+//! happens elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,9 +15,9 @@ use crate::types::truncate;
 /// Longest time in seconds that fits into 64 bits of nanoseconds, 292 years.
 const SECONDS_MAX: f64 = 9_223_372_036.854_775;
 
-/// Why a framework is not admitted.
+/// An invalid framework subscription.
 #[derive(Debug, Clone, PartialEq, Error)]
-#[expect(missing_docs, reason = "the message of each variant says what it is")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidFramework {
     #[error("'FrameworkInfo.roles' must not be set without the MULTI_ROLE capability")]
     RolesWithoutMultiRole,
@@ -55,10 +54,10 @@ pub enum InvalidFramework {
     Root,
 }
 
-/// The framework's roles: `roles` with MULTI_ROLE, else the one `role`.
+/// Returns the framework's roles: `roles` with MULTI_ROLE, otherwise `role`.
 ///
 /// # Errors
-/// When the other of the two is set, a role is none, or one stands there twice.
+/// Fails if the wrong field is set, or a role is invalid or repeated.
 pub fn roles(
     role: Option<&str>,
     roles: &[String],
@@ -84,19 +83,19 @@ pub fn roles(
     Ok(known)
 }
 
-/// The id that a framework says it has; the empty one is none.
+/// Parses the framework id. An empty id counts as unset.
 ///
 /// # Errors
-/// When it has not the form of an id.
+/// Fails if the id is malformed.
 pub fn id(text: Option<&str>) -> Result<Option<FrameworkId>, InvalidFramework> {
     let given = text.filter(|text| !text.is_empty());
     given.map(FrameworkId::parse).transpose().map_err(InvalidFramework::Id)
 }
 
-/// How long the framework's tasks outlive its connection. A negative time is none at all.
+/// Converts the failover timeout. A negative value becomes zero.
 ///
 /// # Errors
-/// When it is no number, or does not fit into 64 bits of nanoseconds either way.
+/// Fails for NaN and for values that overflow 64 bits of nanoseconds.
 pub fn failover_timeout(seconds: f64) -> Result<Duration, InvalidFramework> {
     if seconds.is_nan() || seconds.abs() > SECONDS_MAX {
         return Err(InvalidFramework::FailoverTimeout(seconds));
@@ -104,11 +103,11 @@ pub fn failover_timeout(seconds: f64) -> Result<Duration, InvalidFramework> {
     Ok(Duration::try_from_secs_f64(seconds).unwrap_or_default())
 }
 
-/// The framework's own minimum of an offer. What it says of roles that are not its own is kept
-/// out, as nobody asks for it.
+/// Converts `offer_filters` to minimum offer sizes. Entries for other roles are validated and
+/// dropped.
 ///
 /// # Errors
-/// When an alternative is empty, or an amount is nothing, negative or no number.
+/// Fails if an alternative is empty or an amount is not positive.
 pub fn min_allocatable(
     given: &BTreeMap<String, Vec<BTreeMap<String, f64>>>,
     roles: &BTreeSet<Role>,
@@ -142,10 +141,10 @@ fn amounts(role: &str, given: &BTreeMap<String, f64>) -> Result<Quantities, Inva
     Ok(amounts.into())
 }
 
-/// The roles that the framework wants no offers for.
+/// Returns the suppressed roles.
 ///
 /// # Errors
-/// When one is not among its roles.
+/// Fails if one is not a role of the framework.
 pub fn suppressed(
     given: &[String],
     roles: &BTreeSet<Role>,
@@ -153,10 +152,10 @@ pub fn suppressed(
     given.iter().map(|text| own_role(text, roles, InvalidFramework::SuppressedRole)).collect()
 }
 
-/// The framework's role of this name.
+/// Returns the framework's role with this name.
 ///
 /// # Errors
-/// As `otherwise` makes it, when it has none.
+/// Returns the error built by `otherwise` if there is no such role.
 pub fn own_role(
     text: &str,
     roles: &BTreeSet<Role>,
@@ -169,10 +168,10 @@ fn find_role(text: &str, roles: &BTreeSet<Role>) -> Option<Role> {
     Role::parse(text).ok().filter(|role| roles.contains(role))
 }
 
-/// Whether frameworks may have these roles at all (`--roles`; `*` always).
+/// Checks the roles against `--roles`. `*` is always allowed.
 ///
 /// # Errors
-/// The first role that is not listed.
+/// Returns the first role that is not listed.
 pub fn whitelisted(
     roles: &BTreeSet<Role>,
     whitelist: Option<&BTreeSet<Role>>,

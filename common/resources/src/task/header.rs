@@ -1,13 +1,12 @@
-//! What a `mesos.v1.TaskInfo` begins with: its name and its two ids. Whoever keeps these anyway
-//! need not keep them again, and the rest is mostly the same for the instances of a service. Next:
-//! `kill_policy.rs`.
+//! Encodes the leading fields of a `mesos.v1.TaskInfo`: name, task id and agent id. Callers that
+//! already store these can strip them and share the remainder between tasks of one service.
 
 use crate::types::id::{AgentId, TaskId};
 
-/// The fields 1 to 3 as an encoder writes them.
+/// Returns fields 1 to 3 as a protobuf encoder would write them.
 #[must_use]
 pub fn head(name: &str, task_id: &TaskId, agent_id: &AgentId) -> Vec<u8> {
-    // Five tags and five lengths, which are mostly short.
+    // Allow 16 bytes for five tags and five usually short lengths.
     let texts = name.len() + task_id.as_str().len() + agent_id.as_str().len();
     let mut bytes = Vec::with_capacity(texts + 16);
     text(&mut bytes, 1, name);
@@ -23,13 +22,13 @@ fn text(bytes: &mut Vec<u8>, number: u8, text: &str) {
     bytes.extend_from_slice(text.as_bytes());
 }
 
-/// What stands before a field of so many bytes.
+/// Writes the tag and length of a length-delimited field.
 fn begin(bytes: &mut Vec<u8>, number: u8, length: usize) {
     bytes.push(number << 3 | 2);
     bytes.extend(varint(length));
 }
 
-/// Seven bits in each byte, the lowest first; the eighth says that more follow.
+/// Encodes a protobuf varint.
 fn varint(number: usize) -> impl Iterator<Item = u8> {
     let rests = std::iter::successors(Some(number), |rest| (*rest > 0x7f).then_some(rest >> 7));
     rests.map(|rest| rest.to_le_bytes()[0] & 0x7f | u8::from(rest > 0x7f) << 7)

@@ -8,15 +8,15 @@ use crate::types::raw_message::Opaque;
 /// `TaskInfo.kill_policy.grace_period.nanoseconds`.
 const PATH: [u64; 3] = [12, 1, 1];
 
-/// The grace period of a task's own kill policy. None when there is none, or when these bytes
-/// are no such message.
+/// Returns the grace period of a task's kill policy, or `None` if it is unset or the message is
+/// malformed.
 #[must_use]
 pub fn grace_period(info: &Opaque) -> Option<Duration> {
     let [policy, grace, nanoseconds] = PATH;
     let policy = last(info.as_bytes(), policy)?.message()?;
     let grace = last(policy, grace)?.message()?;
     let nanoseconds = last(grace, nanoseconds)?.number()?;
-    // Negative ones are large here, and mean at once.
+    // A negative value decodes as a huge `u64`, and means no grace period.
     Some(i64::try_from(nanoseconds).map_or(Duration::ZERO, |_| Duration::from_nanos(nanoseconds)))
 }
 
@@ -51,7 +51,7 @@ impl<'a> Field<'a> {
     }
 }
 
-/// The field of this number that counts: the last one.
+/// Returns the last occurrence of a field, which is the one that counts in protobuf.
 fn last(mut bytes: &[u8], wanted: u64) -> Option<Field<'_>> {
     let mut found = None;
     while !bytes.is_empty() {

@@ -1,5 +1,11 @@
-//! Tasks, the executors that run them, and their statuses (spec §2.2, §4.5, §7.9), as far as
-//! master and agent decide by them; the rest travels in `wire`. Next: `operation.rs`.
+//! Tasks, executors and task statuses. Only the fields that the master or agent acts on are
+//! decoded; the rest stays encoded in `wire`.
+//!
+//! - `framework`, `framework_rules`: `FrameworkInfo` and its validation
+//! - `rules`: validation of task and executor resources
+//! - `status_view`: a borrowed `TaskStatus`
+//! - `header`: encodes the name and ids of a `TaskInfo`
+//! - `kill_policy`: reads single fields from encoded messages
 
 pub mod framework;
 pub mod framework_rules;
@@ -30,20 +36,20 @@ macro_rules! names {
         }
 
         impl $name {
-            /// All of them.
+            /// All variants.
             pub const ALL: &'static [Self] = &[$(Self::$variant),*];
 
-            /// Its name on the wire.
+            /// Returns the protobuf name.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $text,)* }
             }
-            /// Its number on the wire.
+            /// Returns the protobuf number.
             #[must_use]
             pub const fn number(self) -> i32 {
                 match self { $(Self::$variant => $number,)* }
             }
-            /// The one of this number.
+            /// Returns the variant with this protobuf number.
             #[must_use]
             pub fn of_number(number: i32) -> Option<Self> {
                 Self::ALL.iter().copied().find(|known| known.number() == number)
@@ -58,41 +64,41 @@ macro_rules! names {
 }
 
 names! {
-    /// Where a task stands.
+    /// The state of a task.
     TaskState {
-        /// On record, and not yet running.
+        /// Accepted by the master but not yet started.
         Staging = "TASK_STAGING" 6,
-        /// Its executor prepares it.
+        /// The executor is starting the task.
         Starting = "TASK_STARTING" 0,
-        /// It runs.
+        /// The task is running.
         Running = "TASK_RUNNING" 1,
-        /// It is being ended.
+        /// The task is being killed.
         Killing = "TASK_KILLING" 8,
-        /// It ended well.
+        /// The task finished successfully.
         Finished = "TASK_FINISHED" 2,
-        /// It ended badly.
+        /// The task failed.
         Failed = "TASK_FAILED" 3,
-        /// It was ended.
+        /// The task was killed.
         Killed = "TASK_KILLED" 4,
-        /// It broke a rule and never ran.
+        /// The task was invalid or unauthorized and never ran.
         Error = "TASK_ERROR" 7,
         /// For frameworks that are not partition-aware: any of the five below.
         Lost = "TASK_LOST" 5,
-        /// It never ran.
+        /// The task could not be launched and never ran.
         Dropped = "TASK_DROPPED" 9,
-        /// Its agent is away; it may run.
+        /// The agent is unreachable; the task may still be running.
         Unreachable = "TASK_UNREACHABLE" 10,
-        /// It runs no longer: its agent does not know it.
+        /// The task is no longer running: its agent does not know it.
         Gone = "TASK_GONE" 11,
-        /// It runs no longer, says an operator.
+        /// An operator marked the agent as gone.
         GoneByOperator = "TASK_GONE_BY_OPERATOR" 12,
-        /// Nothing is known of it.
+        /// The master does not know the task.
         Unknown = "TASK_UNKNOWN" 13,
     }
 }
 
 impl TaskState {
-    /// Whether nothing follows it.
+    /// Returns whether the state is final.
     #[must_use]
     pub const fn is_terminal(self) -> bool {
         match self {
@@ -115,7 +121,7 @@ impl TaskState {
 }
 
 names! {
-    /// Who says so.
+    /// The origin of a status update.
     StatusSource {
         /// The leader.
         Master = "SOURCE_MASTER" 0,
@@ -127,57 +133,57 @@ names! {
 }
 
 names! {
-    /// Why a task stands where it does.
+    /// The reason for a status update.
     StatusReason {
-        /// The executor of a command ended without a word.
+        /// The command executor exited without a terminal status.
         CommandExecutorFailed = "REASON_COMMAND_EXECUTOR_FAILED" 0,
-        /// It could not be started.
+        /// The container could not be started.
         ContainerLaunchFailed = "REASON_CONTAINER_LAUNCH_FAILED" 21,
-        /// It used more than it was given.
+        /// The container exceeded a resource limit.
         ContainerLimitation = "REASON_CONTAINER_LIMITATION" 19,
-        /// Of disk.
+        /// The container exceeded its disk limit.
         ContainerLimitationDisk = "REASON_CONTAINER_LIMITATION_DISK" 20,
-        /// Of memory.
+        /// The container exceeded its memory limit.
         ContainerLimitationMemory = "REASON_CONTAINER_LIMITATION_MEMORY" 8,
-        /// It was put out for another.
+        /// The container was preempted.
         ContainerPreempted = "REASON_CONTAINER_PREEMPTED" 17,
-        /// Its limits could not be changed.
+        /// The container's limits could not be updated.
         ContainerUpdateFailed = "REASON_CONTAINER_UPDATE_FAILED" 22,
-        /// It ran for its longest time.
+        /// The task reached its maximum completion time.
         MaxCompletionTimeReached = "REASON_MAX_COMPLETION_TIME_REACHED" 33,
-        /// Its executor never spoke.
+        /// The executor did not register in time.
         ExecutorRegistrationTimeout = "REASON_EXECUTOR_REGISTRATION_TIMEOUT" 23,
-        /// Its executor did not come back to a restarted agent.
+        /// The executor did not reregister after an agent restart.
         ExecutorReregistrationTimeout = "REASON_EXECUTOR_REREGISTRATION_TIMEOUT" 24,
-        /// Its executor ended.
+        /// The executor terminated.
         ExecutorTerminated = "REASON_EXECUTOR_TERMINATED" 1,
-        /// Its executor went away.
+        /// The executor unregistered.
         ExecutorUnregistered = "REASON_EXECUTOR_UNREGISTERED" 2,
         /// Its framework was removed.
         FrameworkRemoved = "REASON_FRAMEWORK_REMOVED" 3,
-        /// Its sandbox was lost to the clean-up.
+        /// The sandbox could not be kept from garbage collection.
         GcError = "REASON_GC_ERROR" 4,
-        /// Its framework id means nobody.
+        /// The framework id is invalid.
         InvalidFrameworkId = "REASON_INVALID_FRAMEWORKID" 5,
-        /// It named offers that are no more.
+        /// The offers are no longer valid.
         InvalidOffers = "REASON_INVALID_OFFERS" 6,
-        /// A container detail.
+        /// The container's I/O switchboard exited.
         IoSwitchboardExited = "REASON_IO_SWITCHBOARD_EXITED" 27,
-        /// The scheduler's side lost its master.
+        /// The scheduler is disconnected from the master.
         MasterDisconnected = "REASON_MASTER_DISCONNECTED" 7,
-        /// It was asked for.
+        /// A response to a reconciliation request.
         Reconciliation = "REASON_RECONCILIATION" 9,
-        /// It wanted resources that its agent does not have.
+        /// The task needs resources that the agent does not have.
         ResourcesUnknown = "REASON_RESOURCES_UNKNOWN" 18,
         /// Its agent lost its connection.
         AgentDisconnected = "REASON_AGENT_DISCONNECTED" 10,
-        /// Its agent is being emptied.
+        /// The agent is draining.
         AgentDraining = "REASON_AGENT_DRAINING" 34,
-        /// Its agent is away.
+        /// The agent was removed or became unreachable.
         AgentRemoved = "REASON_AGENT_REMOVED" 11,
-        /// Its agent was given up by an operator.
+        /// An operator marked the agent as gone.
         AgentRemovedByOperator = "REASON_AGENT_REMOVED_BY_OPERATOR" 31,
-        /// Its agent came back.
+        /// The agent reregistered.
         AgentReregistered = "REASON_AGENT_REREGISTERED" 32,
         /// Its agent was restarted.
         AgentRestarted = "REASON_AGENT_RESTARTED" 12,
@@ -189,25 +195,25 @@ names! {
         TaskCheckStatusUpdated = "REASON_TASK_CHECK_STATUS_UPDATED" 28,
         /// The result of its health check.
         TaskHealthCheckStatusUpdated = "REASON_TASK_HEALTH_CHECK_STATUS_UPDATED" 29,
-        /// Its group breaks a rule.
+        /// The task group is invalid.
         TaskGroupInvalid = "REASON_TASK_GROUP_INVALID" 25,
-        /// Its group is not allowed.
+        /// The task group is not authorized.
         TaskGroupUnauthorized = "REASON_TASK_GROUP_UNAUTHORIZED" 26,
-        /// It breaks a rule.
+        /// The task is invalid.
         TaskInvalid = "REASON_TASK_INVALID" 14,
-        /// It is not allowed.
+        /// The task is not authorized.
         TaskUnauthorized = "REASON_TASK_UNAUTHORIZED" 15,
-        /// Nobody knows it.
+        /// The task is unknown.
         TaskUnknown = "REASON_TASK_UNKNOWN" 16,
     }
 }
 
-/// What is said of a task at one time.
+/// The status of a task at one point in time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskStatus {
-    /// Of which task.
+    /// The task's id.
     pub task_id: TaskId,
-    /// Where it stands.
+    /// The task's state.
     pub state: TaskState,
     /// Its agent, where known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -215,30 +221,29 @@ pub struct TaskStatus {
     /// Its executor, where known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub executor_id: Option<ExecutorId>,
-    /// Who says so.
+    /// The origin of the status.
     pub source: StatusSource,
-    /// Why.
+    /// The machine-readable reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<StatusReason>,
-    /// The same in words.
+    /// The human-readable reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// Name of this word; with one it is said again until it is acknowledged.
+    /// The update's id. An update with an id is retried until it is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uuid: Option<UpdateId>,
     /// Wall time, for display.
     pub at: Timestamp,
-    /// Since when its agent has been away, wall time.
+    /// The wall time at which the agent became unreachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreachable_at: Option<Timestamp>,
     /// Whether its health check passes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy: Option<bool>,
-    /// The executor's own bytes, 64 KiB at most.
+    /// Executor-defined data, at most 64 KiB.
     #[serde(default, skip_serializing_if = "Opaque::is_empty")]
     pub data: Opaque,
-    /// What else the executor says: a `mesos.v1.TaskStatus` of which the fields above are not
-    /// looked at.
+    /// The remaining fields, as an encoded `mesos.v1.TaskStatus`. The fields above override it.
     #[serde(default, skip_serializing_if = "Opaque::is_empty")]
     pub wire: Opaque,
 }
@@ -256,65 +261,65 @@ impl fmt::Display for TaskStatus {
     }
 }
 
-/// A status on its way from an agent to a framework.
+/// A status update from an agent to a framework.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusUpdate {
-    /// To which framework.
+    /// The task's framework.
     pub framework_id: FrameworkId,
-    /// What is said.
+    /// The status to deliver.
     pub status: TaskStatus,
-    /// Where the task stands by now: statuses wait for the acknowledgement of those before.
+    /// The task's current state. It can be ahead of `status`, as updates wait for acknowledgements.
     pub latest: TaskState,
 }
 
 /// A task to be launched.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskInfo {
-    /// Its name, given by its framework.
+    /// The id chosen by the framework.
     pub task_id: TaskId,
     /// Shown to users.
     pub name: String,
-    /// What it uses, in unallocated form. Which mount of a volume counts is said here.
+    /// The task's resources, unallocated. The volume mounts given here apply to the task.
     pub resources: Vec<Resource>,
-    /// `mesos.v1.TaskInfo` as it was given; its resources are not looked at.
+    /// The original `mesos.v1.TaskInfo`. Its resources are ignored.
     pub wire: Opaque,
 }
 
 /// A process that runs tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecutorInfo {
-    /// Its name, given by its framework.
+    /// The id chosen by the framework.
     pub executor_id: ExecutorId,
-    /// What it uses itself, in unallocated form; never shared.
+    /// The executor's own resources, unallocated and never shared.
     pub resources: Vec<Resource>,
-    /// `mesos.v1.ExecutorInfo` as it was given; its resources are not looked at.
+    /// The original `mesos.v1.ExecutorInfo`. Its resources are ignored.
     pub wire: Opaque,
 }
 
 /// Tasks that are launched by one order: a task, or a whole group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Launch {
-    /// Whose they are.
+    /// The owning framework.
     pub framework_id: FrameworkId,
-    /// `mesos.v1.FrameworkInfo` of that framework, with its id: executors are told.
+    /// The encoded `mesos.v1.FrameworkInfo` with its id, for the executor.
     pub framework: Opaque,
     /// The role that their resources are allocated to.
     pub role: Role,
-    /// Who runs them; without one the task is a command, and its executor has the task's id.
+    /// The executor. `None` means a command task, whose executor has the task's id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub executor: Option<ExecutorInfo>,
-    /// Whether this launch made the executor, so that its resources are part of the launch.
+    /// Whether the launch starts the executor, and so includes its resources.
     #[serde(default)]
     pub is_executor_new: bool,
     /// The tasks: one, or all of the group.
     pub tasks: Vec<TaskInfo>,
-    /// Whether they live and die together.
+    /// Whether the tasks form a task group.
     #[serde(default)]
     pub is_group: bool,
 }
 
 impl Launch {
-    /// Everything that an agent must have for it: a shared volume once, however many use it.
+    /// Returns the resources that the agent needs for the launch. A shared volume counts once.
     #[must_use]
     pub fn needed(&self) -> Resources {
         let mut needed = Resources::new();
@@ -327,7 +332,7 @@ impl Launch {
         }
         needed
     }
-    /// The executor's name: that of the task for a command.
+    /// Returns the executor id, which is the task id for a command task.
     #[must_use]
     pub fn executor_id(&self) -> ExecutorId {
         match (&self.executor, self.tasks.first()) {
@@ -338,23 +343,23 @@ impl Launch {
     }
 }
 
-/// A task that an agent knows: running, or ended and not acknowledged.
+/// A running or unacknowledged terminal task, as reported by its agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskReport {
-    /// Whose it is.
+    /// The task's framework.
     pub framework_id: FrameworkId,
-    /// Which.
+    /// The task's id.
     pub task_id: TaskId,
-    /// Where it stands.
+    /// The task's latest state.
     pub state: TaskState,
 }
 
-/// An executor that an agent runs.
+/// Identifies an executor on an agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ExecutorName {
-    /// Whose it is.
+    /// The executor's framework.
     pub framework_id: FrameworkId,
-    /// Which.
+    /// The executor's id within the framework.
     pub executor_id: ExecutorId,
 }
 

@@ -1,6 +1,5 @@
-//! The rules on the resources of a task and of its executor (spec §2.2, LAUNCH 8 and *Executor
-//! part*). All of them carry the role that they are allocated to. The rules on what else a task
-//! is made of stand beside its message, in the wire crate. Must not know what any agent has.
+//! Stateless validation of the resources of tasks and executors, which must carry their allocation
+//! role. The other task fields are validated in the `proto` crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +13,14 @@ use crate::types::id::VolumeId;
 use crate::types::role::Role;
 use crate::types::truncate;
 
-/// Least `cpus` of the executor of a group.
+/// Minimum `cpus` of a task group's executor.
 const GROUP_CPUS_MIN: Scalar = Scalar::from_milli(10);
-/// Least `mem` of the executor of a group, in MB.
+/// Minimum `mem` of a task group's executor, in MB.
 const GROUP_MEM_MIN: Scalar = Scalar::from_milli(32_000);
 
-/// Why the resources of a task cannot be used by it.
+/// Invalid resources of a task or executor.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the message of each variant says what it is")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidUse {
     #[error("Task uses no resources")]
     Nothing,
@@ -44,7 +43,10 @@ pub enum InvalidUse {
     OtherRole(Role),
     #[error("Resource {} is not allocated to any role", truncate::resource(.0))]
     NotAllocated(Box<Resource>),
-    #[error("Cannot use both revocable and non-revocable '{}' at the same time", truncate::text(.0))]
+    #[error(
+        "Cannot use both revocable and non-revocable '{}' at the same time",
+        truncate::text(.0)
+    )]
     RevocableMixed(String),
     #[error("Executor uses shared resources: {}", truncate::resource(.0))]
     SharedByExecutor(Box<Resource>),
@@ -58,10 +60,10 @@ pub enum InvalidUse {
     ExecutorWithoutDisk,
 }
 
-/// What a task uses itself.
+/// Validates a task's resources.
 ///
 /// # Errors
-/// The first rule that is broken.
+/// Returns the first violation.
 pub fn task(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse> {
     if resources.is_empty() {
         return Err(InvalidUse::Nothing);
@@ -69,10 +71,10 @@ pub fn task(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse> {
     list(resources, offered)
 }
 
-/// What an executor uses itself; nothing at all is fine.
+/// Validates an executor's resources, which may be empty.
 ///
 /// # Errors
-/// The first rule that is broken.
+/// Returns the first violation.
 pub fn executor(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse> {
     list(resources, offered)?;
     match resources.iter().find(|resource| resource.shared) {
@@ -81,10 +83,10 @@ pub fn executor(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse
     }
 }
 
-/// What the executor of a group must have at least.
+/// Checks the minimum resources of a task group's executor.
 ///
 /// # Errors
-/// Names what it has too little of.
+/// Names the insufficient resource.
 pub fn group_executor(resources: &[Resource]) -> Result<(), InvalidUse> {
     let sum = |name: &str| {
         let amounts = resources.iter().filter(|resource| resource.name == name);
@@ -99,11 +101,11 @@ pub fn group_executor(resources: &[Resource]) -> Result<(), InvalidUse> {
     sum("disk").map(|_| ()).ok_or(InvalidUse::ExecutorWithoutDisk)
 }
 
-/// What tasks and the executor that is started for them use together: no port twice, and no two
-/// meanings of one volume.
+/// Validates the combined resources of tasks and their new executor: no overlapping ports,
+/// conflicting volumes or mix of revocable and non-revocable.
 ///
 /// # Errors
-/// The first rule that is broken.
+/// Returns the first violation.
 pub fn together<'a>(
     resources: impl IntoIterator<Item = &'a Resource> + Clone,
 ) -> Result<(), InvalidUse> {
@@ -124,7 +126,7 @@ fn list(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse> {
     not_mixed(resources)
 }
 
-/// Equal shared volumes are shares of one.
+/// Checks that volume ids are unique, except for shares of the same shared volume.
 fn unique_volumes<'a>(resources: impl IntoIterator<Item = &'a Resource>) -> Result<(), InvalidUse> {
     let mut known: BTreeMap<(&Role, &VolumeId), &Resource> = BTreeMap::new();
     for volume in resources {
@@ -167,7 +169,7 @@ fn not_mixed<'a>(resources: impl IntoIterator<Item = &'a Resource>) -> Result<()
     Ok(())
 }
 
-/// Numbers and items are handed out once, whatever their reservations.
+/// Checks that no range element or set item is used twice, even under different reservations.
 fn disjoint<'a>(resources: impl IntoIterator<Item = &'a Resource>) -> Result<(), InvalidUse> {
     let mut numbers: BTreeMap<&str, Ranges> = BTreeMap::new();
     let mut items: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();

@@ -1,43 +1,42 @@
-//! A status whose parts are lent: they may stand in one [`TaskStatus`], or with whoever keeps
-//! less of it. Next: `task_head.rs`.
+//! A borrowed task status, built from a [`TaskStatus`] or from a more compact representation.
 
 use crate::task::{StatusReason, StatusSource, TaskState, TaskStatus};
 use crate::types::id::{AgentId, ExecutorId, TaskId, UpdateId};
 use crate::types::time::Timestamp;
 
-/// What is said of a task at one time; the fields are those of [`TaskStatus`].
+/// A borrowed view with the same fields as [`TaskStatus`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StatusView<'a> {
-    /// Of which task.
+    /// The task's id.
     pub task_id: &'a TaskId,
-    /// Where it stands.
+    /// The task's state.
     pub state: TaskState,
     /// Its agent.
     pub agent_id: Option<&'a AgentId>,
     /// Its executor.
     pub executor_id: Option<&'a str>,
-    /// Who says so.
+    /// The origin of the status.
     pub source: StatusSource,
-    /// Why.
+    /// The machine-readable reason.
     pub reason: Option<StatusReason>,
-    /// The same in words.
+    /// The human-readable reason.
     pub message: Option<&'a str>,
-    /// Name of this word.
+    /// The update's id.
     pub uuid: Option<UpdateId>,
     /// Wall time.
     pub at: Timestamp,
-    /// Since when its agent has been away, wall time.
+    /// The wall time at which the agent became unreachable.
     pub unreachable_at: Option<Timestamp>,
     /// Whether its health check passes.
     pub healthy: Option<bool>,
-    /// The executor's own bytes.
+    /// Executor-defined data.
     pub data: &'a [u8],
-    /// What else the executor says: a `mesos.v1.TaskStatus`.
+    /// The remaining fields, as an encoded `mesos.v1.TaskStatus`.
     pub wire: &'a [u8],
 }
 
 impl TaskStatus {
-    /// The same, lent.
+    /// Returns a borrowed view.
     #[must_use]
     pub fn view(&self) -> StatusView<'_> {
         StatusView {

@@ -1,5 +1,4 @@
-//! Newtypes for every id and name. Text becomes an id in `FromStr`; past the edge nobody
-//! checks its form again. Must not know what the ids stand for. Next: `role.rs`.
+//! Newtypes for ids. An id is validated when it is parsed and trusted afterwards.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,10 +10,10 @@ use crate::containers::trie::TrieKey;
 use crate::types::shared_str::Text;
 use crate::types::truncate;
 
-/// Longest id that a user may supply, in bytes (NAME_MAX of common file systems; spec §1.2).
+/// Maximum length of an id: `NAME_MAX` of common file systems.
 pub const ID_BYTES_MAX: usize = 255;
 
-/// Why a text is no id (spec §1.2).
+/// A malformed id.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidId {
     /// The id is the empty string.
@@ -32,7 +31,7 @@ pub enum InvalidId {
     /// The id holds a slash, a backslash or a control character.
     #[error("id '{}' holds the invalid character {character:?}", truncate::text(id))]
     Character {
-        /// The refused id.
+        /// The rejected id.
         id: String,
         /// The first bad character.
         character: char,
@@ -63,10 +62,11 @@ macro_rules! ids {
         pub struct $name(Text);
 
         impl $name {
-            /// Checks the form of `text` (spec §1.2).
+            /// Parses and validates an id.
             ///
             /// # Errors
-            /// Says what is wrong with the text.
+            /// Fails if it is empty, too long, `.` or `..`, or contains a slash or control
+            /// character.
             pub fn parse(text: impl AsRef<str>) -> Result<Self, InvalidId> {
                 check(text.as_ref())?;
                 Ok(Self(Text::new(text)))
@@ -121,39 +121,39 @@ macro_rules! ids {
 }
 
 ids! {
-    /// Name of an agent: `<cluster id>-S<n>`. Sequence and volumes belong to [`CheckpointId`].
+    /// An agent id: `<cluster id>-S<n>`. Orders and volumes are tied to the [`CheckpointId`].
     AgentId;
-    /// Name of a framework: `<cluster id>-NNNN`.
+    /// A framework id: `<cluster id>-NNNN`.
     FrameworkId;
-    /// Name of an offer: `<cluster id>-O<term>-<n>`.
+    /// An offer id: `<cluster id>-O<term>-<n>`.
     OfferId;
-    /// Name of an operation: `<term>-<n>` for operators, the framework's own text otherwise.
+    /// An operation id: `<term>-<n>` for operators, otherwise chosen by the framework.
     OperationId;
-    /// Name of a task, given by its framework.
+    /// A task id, chosen by the framework.
     TaskId;
-    /// Name of an executor, given by its framework; that of its task for a command.
+    /// An executor id, chosen by the framework. A command executor uses its task's id.
     ExecutorId;
-    /// Name of one subscription of a scheduler (`Mesos-Stream-Id`).
+    /// The id of a scheduler subscription (`Mesos-Stream-Id`).
     StreamId;
     /// `persistence.id` of a volume: unique per reservation role on each agent.
     VolumeId;
-    /// Random name of the cluster, committed by its first leader.
+    /// The random id of the cluster, committed by its first leader.
     ClusterId;
-    /// Random name of an agent's work directory; what reservations and volumes belong to.
+    /// The random id of an agent's work directory, which owns its reservations and volumes.
     CheckpointId;
     /// `provider_id` of a resource that a resource provider holds.
     ProviderId;
 }
 
 impl ExecutorId {
-    /// The executor of a command has the name of its task.
+    /// Returns the id of a command task's executor, which equals the task id.
     #[must_use]
     pub fn of_command(task_id: &TaskId) -> Self {
         Self(task_id.0.clone())
     }
 }
 
-/// Name of a status update: 16 random bytes, a UUID to Mesos' clients.
+/// The UUID of a status update: 16 random bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct UpdateId(pub [u8; 16]);
@@ -169,7 +169,7 @@ impl fmt::Display for UpdateId {
 pub struct Principal(Text);
 
 impl Principal {
-    /// Takes any text: principals have no grammar in Mesos.
+    /// Creates a principal. Mesos places no restrictions on the name.
     pub fn new(text: impl Into<Text>) -> Self {
         Self(text.into())
     }
@@ -201,7 +201,7 @@ macro_rules! numbers {
             /// At 2^64, which no cluster reaches.
             #[must_use]
             pub fn next(self) -> Self {
-                Self(self.0.checked_add(1).expect("fewer than 2^64 of them in a cluster's life"))
+                Self(self.0.checked_add(1).expect("a 64-bit counter does not overflow in practice"))
             }
         }
         impl TrieKey for $name {
@@ -223,11 +223,11 @@ numbers! {
     Term;
     /// Position of an entry in the replicated log.
     LogIndex;
-    /// Dense number of an order to one agent, starting at 1; 0 is "none yet".
+    /// The sequence number of an order to one agent. Starts at 1 without gaps; 0 means none yet.
     Seq;
-    /// Raised by every restore from a backup.
+    /// Incremented by every restore from a backup.
     Incarnation;
-    /// Number of a master, unique for ever in the cluster.
+    /// The id of a master, never reused within a cluster.
     MasterId;
 }
 

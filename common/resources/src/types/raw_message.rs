@@ -1,5 +1,4 @@
-//! A message of the wire that travels through log and checkpoint as it came, because nobody on
-//! the way judges what is in it. Must not know its form. Next: `framework.rs`, `task.rs`.
+//! An encoded protobuf message that passes through the log and checkpoints without being decoded.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,7 +6,7 @@ use std::sync::Arc;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Bytes that are handed on. A clone costs a counter.
+/// Reference-counted bytes of an encoded message.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Opaque(Arc<[u8]>);
 
@@ -17,7 +16,7 @@ impl Opaque {
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
-    /// Whether there is none.
+    /// Returns whether the message has no bytes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -32,7 +31,7 @@ impl From<Vec<u8>> for Opaque {
 
 impl From<&[u8]> for Opaque {
     fn from(bytes: &[u8]) -> Self {
-        // All empty ones are the same.
+        // Empty messages share one allocation.
         if bytes.is_empty() { Self::default() } else { Self(bytes.into()) }
     }
 }
@@ -69,7 +68,7 @@ impl<'de> Visitor<'de> for Bytes {
     fn visit_byte_buf<E>(self, bytes: Vec<u8>) -> Result<Opaque, E> {
         Ok(Opaque(bytes.into()))
     }
-    /// Formats without bytes, such as JSON, have a list of numbers.
+    /// Formats without a bytes type, such as JSON, use a list of numbers.
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Opaque, A::Error> {
         let mut bytes = Vec::new();
         while let Some(byte) = list.next_element()? {

@@ -1,4 +1,4 @@
-//! Roles: names of share groups, a `/`-separated path each (spec §3). Next: `value.rs`.
+//! Role names: `/`-separated paths, validated as in Mesos.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use thiserror::Error;
 use crate::types::shared_str::Text;
 use crate::types::truncate;
 
-/// Longest role in bytes, so that a volume's directory name fits NAME_MAX (decisions, part E).
+/// Maximum length of a role, so that its volume directory name fits `NAME_MAX`.
 pub const ROLE_BYTES_MAX: usize = 200;
 
 /// A valid role: `*`, or a path of components such as `eng/web`.
@@ -17,7 +17,7 @@ pub const ROLE_BYTES_MAX: usize = 200;
 #[serde(try_from = "Text", into = "Text")]
 pub struct Role(Text);
 
-/// Why a text is no role (spec §3).
+/// A malformed role.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidRole {
     /// The empty string.
@@ -47,10 +47,10 @@ pub enum InvalidRole {
 }
 
 impl Role {
-    /// Checks the grammar of spec §3.
+    /// Parses and validates a role.
     ///
     /// # Errors
-    /// Says which rule the text breaks.
+    /// Reports the violated rule.
     pub fn parse(text: impl AsRef<str>) -> Result<Self, InvalidRole> {
         let text = Text::new(text);
         if text.is_empty() {
@@ -62,7 +62,7 @@ impl Role {
         if text == "*" {
             return Ok(Self(text));
         }
-        // Mesos lists six of them; NUL and the others would end up in the name of a directory.
+        // Mesos rejects only six such characters, but NUL and the others would end up in paths.
         if text.contains(|c: char| c.is_control() || c == ' ') {
             return Err(InvalidRole::Whitespace(text.into()));
         }
@@ -106,7 +106,7 @@ impl Role {
     pub fn ancestors(&self) -> impl Iterator<Item = Self> + '_ {
         self.0.rmatch_indices('/').map(|(at, _)| Self(self.0[..at].into()))
     }
-    /// Directory name of the role: every `/` becomes a blank, which no role holds (spec §7.6).
+    /// Returns the role's directory name. Each `/` becomes a space, which no role contains.
     #[must_use]
     pub fn directory_name(&self) -> String {
         self.0.replace('/', " ")

@@ -1,6 +1,5 @@
-//! A text that is copied far more often than it is made: names and ids. One of up to 16 bytes
-//! stands in the value itself, a longer one behind a counter, so that no copy allocates. Knows
-//! nothing of what the texts mean. Next: `id.rs`.
+//! A string for names and ids, which are cloned often. Up to 16 bytes are stored inline and longer
+//! strings are reference-counted, so cloning never allocates.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -10,7 +9,7 @@ use lean_string::LeanStr;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// An immutable text whose clones share it.
+/// An immutable string with cheap clones.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Text(LeanStr);
 
@@ -39,7 +38,7 @@ impl AsRef<str> for Text {
     }
 }
 
-/// Texts compare and hash as their letters do.
+/// Comparison and hashing match those of `str`.
 impl Borrow<str> for Text {
     fn borrow(&self) -> &str {
         self.as_str()
@@ -106,7 +105,7 @@ impl Serialize for Text {
     }
 }
 
-/// Without a `String` in between, wherever the format has the text at hand.
+/// Avoids an intermediate `String` if the format can lend the text.
 impl<'de> Deserialize<'de> for Text {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct AnyText;

@@ -1,4 +1,4 @@
-//! Time as data: the cores never ask a clock. Next: `id.rs`.
+//! Timestamps as plain data, since the state machines never read a clock.
 
 use std::fmt;
 use std::ops::Add;
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A point on some clock, in nanoseconds. Which clock is said where it stands: cluster time
-/// (never goes back, stands still without a leader) or wall time (display only).
+/// A point in time, in nanoseconds. Each use documents its clock: cluster time (monotonic, paused
+/// without a leader) or wall time (display only).
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

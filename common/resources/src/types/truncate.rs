@@ -1,28 +1,27 @@
-//! Short forms for messages: whatever a caller sends, an answer quotes little of it, and no
-//! control character. Logs and errors use it; stored values are never cut. Public, so that the
-//! edges quote in the same way.
+//! Quotes user input in errors and logs: truncated, and with control characters escaped. Stored
+//! values are never truncated.
 
 use std::fmt::{self, Write};
 
 use crate::resource::Resource;
 
-/// A text with more characters is cut in messages.
+/// Maximum number of characters quoted from a string.
 const TEXT_CHARS_MAX: usize = 64;
-/// The text of a resource with more characters is cut in messages.
+/// Maximum number of characters quoted from a resource.
 const RESOURCE_CHARS_MAX: usize = 400;
 
-/// A text that came from outside: an id, a role, a path.
+/// Quotes an untrusted string, such as an id, role or path.
 pub fn text(text: &str) -> impl fmt::Display {
     let bytes = (text.chars().count() > TEXT_CHARS_MAX).then_some(text.len());
     Brief { what: text, chars_max: TEXT_CHARS_MAX, bytes }
 }
 
-/// A resource: its labels alone may have 256 KiB.
+/// Quotes a resource, whose labels alone can take 256 KiB.
 pub fn resource(resource: &Resource) -> impl fmt::Display {
     Brief { what: resource, chars_max: RESOURCE_CHARS_MAX, bytes: None }
 }
 
-/// A number of the wire: `1e300` instead of 301 digits.
+/// Formats a float compactly: `1e300` instead of 301 digits.
 pub fn number(number: f64) -> impl fmt::Display {
     Number(number)
 }
@@ -30,7 +29,7 @@ pub fn number(number: f64) -> impl fmt::Display {
 struct Brief<T> {
     what: T,
     chars_max: usize,
-    /// How long all of it is, when it is known that it will be cut.
+    /// The full length, if it is known to exceed the limit.
     bytes: Option<usize>,
 }
 
@@ -45,7 +44,7 @@ impl<T: fmt::Display> fmt::Display for Brief<T> {
     }
 }
 
-/// Passes on so many characters, and swallows the rest.
+/// A writer that escapes control characters and drops everything past a limit.
 struct Cutter<'a, 'b> {
     inner: &'a mut fmt::Formatter<'b>,
     left: usize,

@@ -1,4 +1,4 @@
-//! Which error of the crate is which error class of the case set.
+//! Maps the crate's errors to the error classes of the conformance cases.
 
 use resources::cluster::capability::AgentCapability;
 use resources::format::parse::{InvalidAttributes, InvalidResources, InvalidValue};
@@ -141,7 +141,7 @@ impl Classed for Incompatible {
     }
 }
 
-/// Where a case only asks whether.
+/// For cases that expect only success or failure.
 impl Classed for resources::cluster::compatibility::Incompatibility {
     fn class(&self) -> &'static str {
         "INCOMPATIBLE"
@@ -202,7 +202,7 @@ impl Classed for InvalidOperation {
             Self::AgentLacks { capability: AgentCapability::ResizeVolume, .. } => {
                 "AGENT_LACKS_RESIZE_VOLUME"
             }
-            // Whose class depends on the operation: `validation.rs` knows it.
+            // The class depends on the operation; see `validation.rs`.
             Self::PersistentVolume(_) => "PERSISTENT_VOLUME",
             Self::EmptyDisk(_)
             | Self::StaticReservation

@@ -1,5 +1,5 @@
-//! How answers are judged: sets by mutual containment and number of objects, texts without
-//! regard to the order of elements, amounts after rounding to thousandths.
+//! Compares results: sets by mutual containment and size, texts ignoring element order, and amounts
+//! rounded to thousandths.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 pub(crate) type Outcome = Result<(), String>;
 
-/// Equal, or both in the message.
+/// Checks equality, reporting both values on a mismatch.
 pub(crate) fn same<T: PartialEq + Debug>(actual: &T, expected: &T) -> Outcome {
     if actual == expected {
         return Ok(());
@@ -20,7 +20,7 @@ pub(crate) fn same<T: PartialEq + Debug>(actual: &T, expected: &T) -> Outcome {
     Err(format!("got {actual:?}, expected {expected:?}"))
 }
 
-/// The expected set; then the number of objects, where one is given.
+/// Compares with the expected set, and with its size if the case gives one.
 pub(crate) fn same_set(actual: &Resources, expect: &Value) -> Outcome {
     if let Some(list) = expect.get("resources") {
         let forms = forms(list)?.into_iter().map(Resource::try_from);
@@ -37,7 +37,7 @@ pub(crate) fn same_set(actual: &Resources, expect: &Value) -> Outcome {
     }
 }
 
-/// A list of objects as a set: added one by one, what is invalid is left out.
+/// Builds a set from a list, skipping invalid resources.
 pub(crate) fn set(list: &Value) -> Result<Resources, String> {
     Ok(forms(list)?.into_iter().filter_map(|form| Resource::try_from(form).ok()).collect())
 }

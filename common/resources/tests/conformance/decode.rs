@@ -1,4 +1,4 @@
-//! How a case's JSON becomes values of the crate, and answers become JSON again.
+//! Converts between the JSON of a case and the crate's types.
 
 use resources::cluster::message::{Attribute, AttributeValue};
 use resources::format::parse;

@@ -1,6 +1,5 @@
-//! The groups `task` and `framework-info` of `validation.json`: what a task may use of an offer,
-//! and whether a framework is admitted. Who may do so, and what the events say, is seen from
-//! outside the process only.
+//! Runs the groups `task` and `framework-info` of `validation.json`. Authorization and events are
+//! covered by the end-to-end tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +53,7 @@ struct FrameworkExpect {
     error: Option<String>,
 }
 
-/// Judges a case of a group of this file; none for the other groups.
+/// Runs a case of one of these groups. Returns `None` for other groups.
 pub(crate) fn judge(group: &str, case: &Value) -> Option<Result<(), String>> {
     match group {
         "task" => Some(task(serde_json::from_value(case.clone()).expect("a case of a task"))),
@@ -86,7 +85,7 @@ fn allocated(forms: &[ResourceForm], role: &Role) -> Result<Vec<Resource>, &'sta
     forms.iter().map(read).collect()
 }
 
-/// In the order of spec §2.2: the task, its executor, both together, the offer.
+/// Checks in Mesos' order: the task, its executor, both together, then the offer.
 fn task_error(case: &TaskCase) -> Option<&'static str> {
     let role = &case.allocation_role;
     let judged = || {

@@ -1,9 +1,10 @@
-//! Runs every case of `algebra.json`, and of `validation.json` what this crate decides, found
-//! in the folder that `HOLDFAST_CONFORMANCE` names (default: the workspace's copy). Each case
-//! is an operation of this crate and what it must give; the rules are the crate's, nothing is
-//! computed here. Next: `operations.rs` (which operation calls what), `decode.rs` (how a case
-//! is read), `compare.rs` (how answers are judged), `classes.rs` (which error is which class),
-//! `validation.rs` (operations of operators and frameworks).
+//! Runs the cases of `algebra.json`, and those of `validation.json` that this crate decides, from
+//! the directory in `HOLDFAST_CONFORMANCE` (default: the workspace's copy).
+//!
+//! - `operations.rs`: maps each case to calls of the crate
+//! - `validation.rs`, `frameworks.rs`: the validation cases
+//! - `decode.rs`, `compare.rs`: read cases and compare results
+//! - `classes.rs`: maps errors to the error classes of the cases
 
 mod classes;
 mod compare;
@@ -22,7 +23,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-/// Groups without an implementation; they are named, not failed.
+/// Groups that are not implemented. They are reported but do not fail.
 const WAITING: [&str; 0] = [];
 
 #[derive(Deserialize)]
@@ -49,14 +50,14 @@ struct Tally {
 fn read_suite<T: DeserializeOwned>(file: &str) -> T {
     let folder = std::env::var_os("HOLDFAST_CONFORMANCE").map(PathBuf::from);
     let folder = folder.unwrap_or_else(|| "tests/data/conformance".into());
-    // Tests run in the folder of their package; a relative path is meant from the workspace's.
+    // Tests run in their package's directory, but a relative path refers to the workspace.
     let path = Path::new(WORKSPACE).join(folder).join(file);
     let text = std::fs::read_to_string(&path)
         .unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()));
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Writes past the harness' capture, in one piece: the counts of a passing run are wanted too.
+/// Prints past the harness' output capture, so that a passing run shows its counts too.
 pub(crate) fn publish(report: &str) {
     std::io::stdout().lock().write_all(report.as_bytes()).expect("stdout is open");
 }

@@ -1,4 +1,4 @@
-//! Which operation of a case calls what of the crate.
+//! Maps the operation of each case to calls of the crate.
 
 use resources::cluster::compatibility;
 use resources::format::parse;
@@ -240,7 +240,7 @@ fn texts(operation: &str, input: &Value, expect: &Value) -> Outcome {
     }
 }
 
-/// As an agent reads its flag: a JSON array first, else text.
+/// Parses like an agent's flag: as a JSON array if possible, otherwise as text.
 fn declared(input: &Value, expect: &Value) -> Outcome {
     let source = text(&input["text"])?;
     let default_role = match input.get("default_role") {

@@ -1,8 +1,7 @@
-//! Runs the operation groups of `validation.json`, each as an operator's call and as an
-//! operation of an ACCEPT, through the checks of this crate in the order of the case set's head:
-//! form, rules, capabilities of the agent, volumes, amounts. Who may is not decided here: a case
-//! that is refused for that alone is named. Tasks and frameworks are in `frameworks.rs`; the
-//! groups `acl`, `accept` and `http-request` are run against the whole program.
+//! Runs the operation groups of `validation.json`, both as operator calls and within an ACCEPT. The
+//! checks run in order: format, rules, agent capabilities, volumes, amounts. Cases that fail only
+//! on authorization are reported as skipped; the groups `acl`, `accept` and `http-request` run end
+//! to end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -71,11 +70,11 @@ struct Expect {
     error: Option<String>,
 }
 
-/// Groups of operations; the others are counted by name.
+/// The operation groups. Other groups are only counted.
 const GROUPS: [&str; 7] =
     ["reserve", "reserve-update", "unreserve", "create", "destroy", "grow", "shrink"];
 
-/// What the crate says: the class of the error, if any, and whether it is one of amounts.
+/// The crate's result: the error class, if any, and whether it concerns amounts.
 enum Answer {
     Accepted,
     Invalid(&'static str),
@@ -136,7 +135,7 @@ fn set(forms: &[ResourceForm], allocation: Option<&Role>) -> Resources {
 }
 
 impl Case {
-    /// What holds for both paths: the capabilities of the agent, and its volumes.
+    /// Runs the checks common to both paths: agent capabilities and volumes.
     fn of_the_agent(&self, operation: &Operation) -> Result<(), Refused> {
         validate::agent_capabilities(operation, &self.agent.capabilities).map_err(class)?;
         let total = set(&self.agent.total, None);
@@ -174,7 +173,7 @@ impl Case {
         });
         finish(valid, &mut set(&block.offer, Some(offered)))
     }
-    /// The class that the case set gives to what this crate has one error for.
+    /// Refines the class where the cases distinguish errors that the crate does not.
     fn named(&self, class: &'static str) -> &'static str {
         match (class, self.operation["type"].as_str()) {
             ("PERSISTENT_VOLUME", Some("UNRESERVE")) => "UNRESERVE_PERSISTENT_VOLUME",
@@ -195,7 +194,7 @@ fn finish(valid: Result<Operation, Refused>, available: &mut Resources) -> Answe
     }
 }
 
-/// `None` when who may is all that is left to decide.
+/// Runs a case. Returns `None` if its result depends on authorization.
 fn judge(case: &Case, path: &str, block: &Block) -> Option<Result<(), String>> {
     let is_operator = path == "operator";
     let answer = if is_operator { case.operator(block) } else { case.scheduler(block) };

@@ -1,5 +1,5 @@
-//! Laws of what makes two resources the same, of the order in which sets give them out (the
-//! bytes of every snapshot hang on it), and of the names that users see.
+//! Property tests of resource identity, of the iteration order of sets (on which snapshot bytes
+//! depend), and of stable ids.
 
 use std::str::FromStr;
 
@@ -15,7 +15,7 @@ use resources::types::role::Role;
 
 use crate::strategies::{config, operation, resource, set, stack};
 
-/// Metadata equality as the spec lists it, in the order of a set.
+/// A reference model of metadata equality, in set order.
 type Identity<'a> = (
     Option<(Option<&'a Role>, &'a VolumeId)>,
     (&'a str, ValueKind, &'a [Reservation]),

@@ -1,7 +1,6 @@
-//! Laws that hold for every set of resources and every operation, found by random search:
-//! subtraction undoes addition, conversions neither make nor lose anything, an operation
-//! applies wholly or not at all, a confirmed prefix folds to the same total, texts and
-//! serialized forms read back. Next: `identity.rs` (order and names), `strategies.rs`.
+//! Property tests of resource sets and operations: subtraction undoes addition, conversions
+//! conserve quantities, operations are atomic, folds are consistent, and serialized forms
+//! round-trip. `identity.rs` covers ordering and ids, and `strategies.rs` has the generators.
 
 mod identity;
 mod strategies;
@@ -36,7 +35,7 @@ fn quantities(set: &Resources) -> BTreeMap<(String, Option<DiskSource>), Scalar>
     sums
 }
 
-/// A set that has what the operations want, so that they apply more often.
+/// Builds a set that contains what the operations consume, so that more of them apply.
 fn rich(set: &Resources, operations: &[Operation]) -> Resources {
     let mut rich = set.clone();
     for operation in operations.iter().step_by(2) {
@@ -138,11 +137,11 @@ proptest! {
                 prop_assert!(is_alike(&confirmed, &apart));
             }
         }
-        // No difference is left, and none on record.
+        // The diff must now be empty.
         prop_assert_eq!((confirmed, apart), (Earlier::default(), total));
     }
 
-    /// Also where one operation is left out after all: those behind it began elsewhere.
+    /// This also holds if an operation is skipped, so that later ones start from a different state.
     #[test]
     fn a_trace_saves_work_and_changes_nothing(
         set in set(),

@@ -1,5 +1,5 @@
-//! What the laws are tried with: small sets of resources that often meet, and operations that
-//! often, but not always, apply to them.
+//! Generators for the property tests: small sets whose resources often merge, and operations that
+//! usually apply to them.
 
 use std::sync::Arc;
 
@@ -125,7 +125,7 @@ pub(crate) fn set() -> impl Strategy<Value = Resources> {
     vec(resource(), 0..8).prop_map(|list| list.iter().collect())
 }
 
-/// Quantities whose addition can be undone: amounts of what is divisible, and whole things.
+/// Returns whether adding the resource can be undone: divisible scalars and indivisible resources.
 pub(crate) fn is_countable(resource: &Resource) -> bool {
     matches!(resource.value, Value::Scalar(_))
 }
@@ -151,7 +151,7 @@ pub(crate) fn operation() -> impl Strategy<Value = Operation> {
             list.into_iter().map(volume).collect::<Vec<_>>()
         })
     };
-    // What is static stays: no operation makes or lifts it.
+    // Operations never add or remove static reservations.
     let is_static = |level: &&Reservation| level.kind == ReservationKind::Static;
     let re_reserve = (list(), stack()).prop_map(move |(source, stack)| Operation::Reserve {
         resources: source

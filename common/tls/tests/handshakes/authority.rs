@@ -1,5 +1,4 @@
-//! Makes certificates for tests: an authority, and what it signs, as PEM files. Also used by the
-//! tests of whole clusters.
+//! Generates a test CA and certificates as PEM files. The cluster tests use it too.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,21 +8,21 @@ use rcgen::{
     KeyPair, date_time_ymd,
 };
 
-/// Who signs.
+/// A test certificate authority.
 pub(crate) struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     /// Its own certificate.
     pub(crate) ca: PathBuf,
 }
 
-/// Two files.
+/// The paths of a certificate and its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Pair {
     pub(crate) cert: PathBuf,
     pub(crate) key: PathBuf,
 }
 
-/// Whether a certificate still holds.
+/// The validity of an issued certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Age {
     Fresh,
@@ -42,13 +41,13 @@ impl Authority {
         Self { issuer, ca }
     }
 
-    /// Signs a certificate for 127.0.0.1 and writes it with its key below `dir`, in the place of
-    /// those that have the name.
+    /// Issues a certificate for 127.0.0.1 and writes it and its key to `dir`, replacing any old
+    /// files.
     pub(crate) fn issue(&self, dir: &Path, name: &str, age: Age) -> Pair {
         self.issue_for("127.0.0.1", dir, name, age)
     }
 
-    /// The same for another host.
+    /// Like `issue`, for another host.
     pub(crate) fn issue_for(&self, host: &str, dir: &Path, name: &str, age: Age) -> Pair {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new([host.to_owned()]).unwrap();

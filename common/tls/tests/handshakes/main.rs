@@ -1,4 +1,4 @@
-//! Who gets through a handshake and who does not, in words, and that renewed files count.
+//! Tests of accepted and rejected handshakes, their error messages, and certificate reloading.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod authority;
@@ -27,7 +27,7 @@ fn load(pair: Option<&Pair>, ca: Option<&Authority>, clients: Clients) -> Tls {
     Tls::load(files(pair, ca), clients).unwrap()
 }
 
-/// What a client reads from a server that says one word to whom it lets in.
+/// Connects and reads the greeting that the server sends after a successful handshake.
 async fn word(server: &Tls, client: &Tls, host: &str) -> io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -68,19 +68,19 @@ async fn who_gets_in_and_who_is_told_why_not() {
 
     for (server, pair, expected) in [
         (&strict, Some(&right), "known"),
-        (&strict, None, "the other side wants a certificate of ours"),
-        (&strict, Some(&expired), "the other side finds our certificate expired"),
-        (&strict, Some(&strange), "the other side does not know the authority of our certificate"),
+        (&strict, None, "the peer requires a client certificate"),
+        (&strict, Some(&expired), "the peer rejected our certificate as expired"),
+        (&strict, Some(&strange), "the peer does not trust the CA of our certificate"),
         (&lenient, None, "welcome"),
         (&lenient, Some(&right), "known"),
-        (&lenient, Some(&expired), "the other side finds our certificate expired"),
+        (&lenient, Some(&expired), "the peer rejected our certificate as expired"),
     ] {
         assert_eq!(outcome(server, &client(pair)).await, expected, "{pair:?}");
     }
 
     let of_strangers = load(None, Some(&foreign), Clients::MayShow);
     let refused = outcome(&lenient, &of_strangers).await;
-    assert_eq!(refused, "its certificate comes from an authority that is not ours");
+    assert_eq!(refused, "its certificate was issued by an untrusted CA");
     let old = load(Some(&expired), Some(&ours), Clients::MayShow);
     assert_eq!(outcome(&old, &client(None)).await, "its certificate has expired");
     let error = word(&lenient, &client(None), "master.example").await.unwrap_err();
@@ -98,8 +98,8 @@ async fn without_an_authority_the_own_certificate_file_decides_who_gets_in() {
     assert_eq!(outcome(&master, &master).await, "known");
     let strange = foreign.issue(dir.path(), "strange", Age::Fresh);
     for (pair, expected) in [
-        (None, "the other side wants a certificate of ours"),
-        (Some(&strange), "the other side does not know the authority of our certificate"),
+        (None, "the peer requires a client certificate"),
+        (Some(&strange), "the peer does not trust the CA of our certificate"),
     ] {
         assert_eq!(outcome(&master, &load(pair, Some(&ours), Clients::MayShow)).await, expected);
     }
@@ -127,7 +127,7 @@ async fn renewed_files_count_for_new_connections_and_old_ones_live_on() {
         tokio::join!(server.accept(accepted, peer), client.connect(called.unwrap(), "127.0.0.1"));
     let (mut accepted, mut called): (Stream, Stream) = (accepted.unwrap(), called.unwrap());
 
-    // Half a change is none: the key of another certificate, then its certificate.
+    // A partial update is ignored: write the new key first, and its certificate later.
     let next = ours.issue(dir.path(), "next", Age::Expired);
     std::fs::copy(&next.key, &expired.key).unwrap();
     assert_eq!(outcome(&server, &client).await, "welcome");
@@ -138,7 +138,7 @@ async fn renewed_files_count_for_new_connections_and_old_ones_live_on() {
     accepted.write_all(b"still here").await.unwrap();
     drop(accepted);
     let mut heard = Vec::new();
-    // It ends without a farewell, which some take for an attack; what came before is there.
+    // The stream ends without `close_notify`, which is an error, but the data has arrived.
     drop(called.read_to_end(&mut heard).await);
     assert_eq!(heard, b"still here");
     renewing.abort();
@@ -217,11 +217,11 @@ fn files_that_make_no_identity() {
         assert!(error.contains(expected), "{error}");
     };
     let whole = files(Some(&one), Some(&ours));
-    check(Files { key: None, ..whole.clone() }, "expected beside the certificate");
-    check(Files { cert: None, ..whole.clone() }, "expected beside the key");
+    check(Files { key: None, ..whole.clone() }, "required with a certificate");
+    check(Files { cert: None, ..whole.clone() }, "required with a key");
     check(Files { key: Some(other.key), ..whole.clone() }, "two-key.pem: ");
     check(Files { cert: Some(absent), ..whole.clone() }, "absent.pem: No such file");
     check(Files { cert: Some(one.key.clone()), ..whole.clone() }, "expected certificates in PEM");
     check(Files { key: Some(one.cert), ..whole }, "expected a private key in PEM");
-    check(Files::default(), "expected an authority");
+    check(Files::default(), "expected a CA certificate");
 }

@@ -1,5 +1,5 @@
-//! `holdfast/agent.proto` ⇄ `resources::message`: what agents and the leading master tell each
-//! other. Resources go in post-refinement form. Next: `convert/agent/tasks.rs`.
+//! Converts between `holdfast/agent.proto` and `resources::cluster::message`. Resources use the
+//! post-refinement format. `tasks.rs` covers the task-related messages.
 
 mod tasks;
 
@@ -22,7 +22,7 @@ use crate::holdfast::agent::agent_envelope::Message as FromAgent;
 use crate::holdfast::agent::master_envelope::Message as FromMaster;
 use crate::holdfast::agent::refused;
 
-/// Version of `agent.proto` that this side speaks, in the first message of each direction.
+/// Our version of `agent.proto`, sent in the first message of each direction.
 pub const PROTOCOL_VERSION: u32 = 1;
 
 impl From<&AgentMessage> for wire::AgentEnvelope {
@@ -90,7 +90,7 @@ impl TryFrom<wire::AgentEnvelope> for AgentMessage {
     }
 }
 
-/// A message of the master under the fence of its term.
+/// Wraps a master's message in an envelope with the leader's fence.
 #[must_use]
 pub fn master_to_wire(fence: &Fence, message: &MasterMessage) -> wire::MasterEnvelope {
     let message = match message {
@@ -135,10 +135,10 @@ pub fn master_to_wire(fence: &Fence, message: &MasterMessage) -> wire::MasterEnv
     wire::MasterEnvelope { fence: Some(fence.into()), message: Some(message) }
 }
 
-/// The fence and the message in an envelope of the master.
+/// Unwraps the fence and the message of a master's envelope.
 ///
 /// # Errors
-/// When one of them is missing, or a part of the message has no meaning.
+/// Fails if either is missing or invalid.
 pub fn master_from_wire(
     envelope: wire::MasterEnvelope,
 ) -> Result<(Fence, MasterMessage), InvalidWire> {

@@ -1,5 +1,5 @@
-//! The part of `holdfast/agent.proto` that is about tasks: launches, statuses, and what a leader
-//! asks beside its orders.
+//! Converts the task-related messages of `holdfast/agent.proto`: launches, statuses and
+//! instructions.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ impl From<&TaskInfo> for wire::LaunchedTask {
     }
 }
 
-/// The launch of an order; whether it is a group stands in `operation`.
+/// Converts the launch of an order. The type of `operation` says whether it is a task group.
 pub(super) fn launch_from_wire(
     launch: wire::Launch,
     operation: &offer::Operation,
@@ -202,7 +202,7 @@ pub(super) fn instruction_to_wire(instruction: &Instruction) -> FromMaster {
     }
 }
 
-/// Envelopes that are no instruction are for the caller.
+/// Converts an instruction. The caller handles all other messages.
 pub(super) fn instruction_from_wire(message: FromMaster) -> Result<Instruction, InvalidWire> {
     let framework = |text: String| id("framework_id", FrameworkId::parse(text));
     let task = |text: String| id("task_id", TaskId::parse(text));

@@ -1,4 +1,4 @@
-//! An agent of GET_AGENTS, and its `mesos.v1.AgentInfo`. Next: `summary.rs`.
+//! Serializes the agents of GET_AGENTS and their `mesos.v1.AgentInfo`.
 
 use std::iter;
 
@@ -16,48 +16,48 @@ use crate::mesos::v1::master::response::get_agents;
 use crate::mesos::v1::{self, agent_info::capability};
 use crate::writer::{Field, Pen};
 
-/// What an agent has said of itself.
+/// The data of a `mesos.v1.AgentInfo`.
 #[derive(Debug)]
 pub struct ShownAgentInfo<'a> {
-    /// Its name.
+    /// The agent's id.
     pub id: &'a AgentId,
-    /// What it registered with.
+    /// The info that the agent registered with.
     pub given: &'a AgentInfo,
-    /// Those of the resources in that which are shown.
+    /// The declared resources that the caller may view.
     pub resources: Vec<&'a Resource>,
 }
 
-/// An agent on record.
+/// The data of one agent in GET_AGENTS.
 #[derive(Debug)]
 pub struct ShownAgent<'a> {
-    /// What it has said of itself.
+    /// The agent's info.
     pub info: ShownAgentInfo<'a>,
-    /// Whether it is there and to be used.
+    /// Whether the agent is connected and usable.
     pub active: bool,
     /// Its address in Mesos' form.
     pub pid: String,
-    /// When it registered first.
+    /// The time of the first registration.
     pub registered_at: Timestamp,
-    /// When it did so again.
+    /// The time of the latest reregistration.
     pub reregistered_at: Option<Timestamp>,
-    /// What it has.
+    /// The total resources.
     pub total: Vec<&'a Resource>,
-    /// What of that is used, by the role that it is allocated to.
+    /// The used resources, by allocation role.
     pub allocated: Vec<(&'a Role, Resources)>,
-    /// What of that is offered, likewise.
+    /// The offered resources, by allocation role.
     pub offered: Vec<(&'a Role, Resources)>,
-    /// What it can do.
+    /// The agent's capabilities.
     pub capabilities: &'a [capability::Type],
-    /// Whether an operator has taken it out of use.
+    /// Whether an operator has deactivated the agent.
     pub deactivated: bool,
-    /// How it is being drained, or was.
+    /// The drain state and configuration, if any.
     pub drain_info: Option<v1::DrainInfo>,
-    /// Since when.
+    /// The time at which draining started.
     pub draining_since: Option<Timestamp>,
 }
 
 impl ShownAgentInfo<'_> {
-    /// The message, for who needs few of them.
+    /// Builds the message. Use `append` for long lists.
     #[must_use]
     pub fn message(&self) -> v1::AgentInfo {
         self.build()
@@ -70,7 +70,7 @@ impl ShownAgentInfo<'_> {
 }
 
 impl ShownAgent<'_> {
-    /// The message, for who needs few of them.
+    /// Builds the message. Use `append` for long lists.
     #[must_use]
     pub fn message(&self) -> get_agents::Agent {
         self.build()

@@ -1,6 +1,10 @@
-//! Tasks and agents as readers see them. One answer holds hundreds of thousands, and to build each
-//! as a message takes thirty allocations: so they are written directly, byte for byte as the
-//! message would be, which a test holds them to. Next: `shown/task.rs`.
+//! Serializes tasks and agents for read endpoints. A response can hold hundreds of thousands, and
+//! building each as a message takes about 30 allocations, so they are written directly. Tests check
+//! that the bytes equal those of the built message.
+//!
+//! - `task.rs`, `agent.rs`, `resource.rs`: the v1 messages
+//! - `unversioned.rs`, `summary.rs`: the JSON of the unversioned endpoints
+//! - `stored.rs`: lazy access to stored `TaskInfo` and `TaskStatus` bytes
 
 mod agent;
 mod resource;
@@ -20,10 +24,10 @@ use super::status::time_info;
 use crate::fields::put_sized;
 use crate::writer::{Field, Json, Pen, Wire};
 
-/// Room for the wire form of most elements.
+/// Typical encoded size of an element.
 const USUAL_BYTES: usize = 512;
 
-/// How some elements of a list are written.
+/// The output format for a run of list elements.
 #[derive(Debug, Clone, Copy)]
 pub enum Listed<'a> {
     /// As JSON, with commas between them.
@@ -37,14 +41,14 @@ pub enum Listed<'a> {
     },
 }
 
-/// What is written as a message.
+/// A value that can be written as a message.
 trait Shown: Sized {
     fn write(&self, pen: &mut impl Pen);
 
     fn build<M: Message + Default>(&self) -> M {
         let mut pen = Wire(Vec::with_capacity(USUAL_BYTES));
         self.write(&mut pen);
-        M::decode(pen.0.as_slice()).expect("it was written as such a message")
+        M::decode(pen.0.as_slice()).expect("the writer produces a valid message")
     }
 }
 

@@ -1,4 +1,4 @@
-//! `mesos.v1.Resource`, in the formats POST and ENDPOINT (spec §1.4). Next: `agent.rs`.
+//! Serializes a `mesos.v1.Resource` in the post-refinement or endpoint format.
 
 use resources::format::wire::Format;
 use resources::resource::value::Value;
@@ -11,7 +11,7 @@ use crate::mesos::v1::resource::reservation_info;
 use crate::mesos::v1::value;
 use crate::writer::Pen;
 
-/// The resource, as allocated to a role or to none.
+/// Writes a resource, with `role` as its allocation role.
 pub(super) fn write(resource: &Resource, role: Option<&Role>, format: Format, pen: &mut impl Pen) {
     // Older clients read one level of reservations at most.
     let (old_role, old_level) = match (format, &resource.reservations[..]) {
@@ -74,7 +74,7 @@ fn write_reservation(level: &Reservation, pen: &mut impl Pen) {
     pen.enumerator((4, "type"), (kind.into(), kind.as_str_name()));
 }
 
-/// Who reserved, and under which labels.
+/// Writes the principal and labels of a reservation.
 fn write_marks(level: &Reservation, pen: &mut impl Pen) {
     pen.optional_text((1, "principal"), level.principal.as_ref().map(|name| name.as_str()));
     if !level.labels.is_empty() {

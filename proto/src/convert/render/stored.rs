@@ -1,6 +1,5 @@
-//! What readers are shown of the messages that are kept as they came. Only a field that is there
-//! and is asked for is decoded; one that cannot be counts as absent, for it was checked when it
-//! came. Next: `resource.rs`.
+//! Reads single fields from stored `TaskInfo` and `TaskStatus` bytes, decoding only what is
+//! requested. The messages were validated on arrival, so an undecodable field counts as absent.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +9,16 @@ use resources::task::status_view::StatusView;
 use crate::fields::Contents;
 use crate::mesos::v1;
 
-/// A message in wire form, from the first field on that may be shown.
+/// An encoded message, starting at its first relevant field.
 #[derive(Debug)]
 struct Stored<'a> {
     bytes: &'a [u8],
-    /// One bit for each number under which it has a text or a message; none that is shown has a
-    /// number beyond them.
+    /// A bitmap of the length-delimited fields that are present. All relevant numbers are below 32.
     numbers: u32,
 }
 
 impl<'a> Stored<'a> {
-    /// Nobody asks for a number below `lowest`.
+    /// Indexes the message, skipping leading fields with numbers below `lowest`.
     #[inline(always)]
     fn of(mut bytes: &'a [u8], lowest: u32) -> Self {
         let mut rest = Contents(bytes);
@@ -52,11 +50,11 @@ impl<'a> Stored<'a> {
     }
 }
 
-/// A `mesos.v1.TaskInfo`.
+/// An encoded `mesos.v1.TaskInfo`.
 #[derive(Debug)]
 pub struct GivenTask<'a>(Stored<'a>);
 
-/// The part of it that is a map.
+/// The `limits` map of a `TaskInfo`.
 #[derive(Message)]
 struct Limits {
     #[prost(btree_map = "string, message", tag = "15")]
@@ -66,17 +64,17 @@ struct Limits {
 impl<'a> GivenTask<'a> {
     const EXECUTOR: u32 = 5;
 
-    /// Of a stored message.
+    /// Wraps a stored message.
     #[inline(always)]
     #[must_use]
     pub fn of(stored: &'a [u8]) -> Self {
         Self(Stored::of(stored, Self::EXECUTOR))
     }
 
-    /// Whom it says that it runs as; as its framework's user when nobody.
+    /// Returns the user of the task's command or executor. `None` means the framework's user.
     #[must_use]
     pub fn user(&self) -> Option<&'a str> {
-        /// Of a task and of an executor alike.
+        /// The same field number in `TaskInfo` and `ExecutorInfo`.
         const COMMAND: u32 = 7;
         const USER: u32 = 5;
         let user = |command: Option<&'a [u8]>| Contents(command?).at(USER);
@@ -105,20 +103,20 @@ impl<'a> GivenTask<'a> {
     pub(super) fn kill_policy(&self) -> Option<v1::KillPolicy> {
         self.0.message(12)
     }
-    /// The most that it may use, by resource.
+    /// Returns the task's resource limits.
     #[inline(always)]
     pub(super) fn limits(&self) -> Option<BTreeMap<String, v1::value::Scalar>> {
         if self.0.has(15) { Some(Limits::decode(self.0.bytes).ok()?.limits) } else { None }
     }
 }
 
-/// A `mesos.v1.TaskStatus`.
+/// An encoded `mesos.v1.TaskStatus`.
 pub(super) struct GivenStatus<'a>(Stored<'a>);
 
 impl<'a> GivenStatus<'a> {
     const LABELS: u32 = 12;
 
-    /// Of a status on record.
+    /// Wraps the encoded part of a status.
     #[inline(always)]
     pub(super) fn of(status: &StatusView<'a>) -> Self {
         Self(Stored::of(status.wire, Self::LABELS))

@@ -1,5 +1,5 @@
-//! Sums of resources by name, as every unversioned endpoint prints them (spec §6.2): numbers for
-//! scalars, texts for ranges and sets. Numbers become doubles here. Next: `unversioned.rs`.
+//! Sums resources by name for the unversioned endpoints. Scalars become JSON numbers; ranges and
+//! sets become strings.
 
 use std::borrow::Cow;
 
@@ -16,7 +16,7 @@ const ALWAYS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 pub struct Summary<'a>(Vec<(Cow<'a, str>, Value)>);
 
 impl<'a> Summary<'a> {
-    /// The sums of these; a shared volume counts as often as it comes.
+    /// Sums the resources. A shared volume counts each time that it occurs.
     pub fn of(resources: impl IntoIterator<Item = &'a Resource>) -> Self {
         let always = ALWAYS.into_iter().map(|name| (name.into(), Value::Scalar(Scalar::ZERO)));
         let mut sums = Self(always.collect());
@@ -35,7 +35,7 @@ impl<'a> Summary<'a> {
         }
     }
 
-    /// The same, of resources that go away.
+    /// Returns a summary that does not borrow from the resources.
     #[must_use]
     pub fn into_owned(self) -> Summary<'static> {
         let owned = self.0.into_iter().map(|(name, sum)| (name.into_owned().into(), sum));
@@ -53,13 +53,13 @@ impl Serialize for Summary<'_> {
     }
 }
 
-/// One amount.
+/// The JSON value of one sum.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Amount {
-    /// Of a scalar.
+    /// A scalar.
     Number(f64),
-    /// Of anything else.
+    /// Ranges or a set, formatted as text.
     Text(String),
 }
 

@@ -1,4 +1,4 @@
-//! `mesos.v1.Task`. Next: `given.rs`.
+//! Serializes a `mesos.v1.Task`.
 
 use std::cell::RefCell;
 use std::ptr;
@@ -16,50 +16,50 @@ use crate::convert::status::seconds;
 use crate::mesos::v1;
 use crate::writer::{Field, Pen};
 
-/// A task on record.
+/// The data of a `mesos.v1.Task`.
 #[derive(Debug, Clone, Copy)]
 pub struct ShownTask<'a> {
     /// Shown to users.
     pub name: &'a str,
-    /// Its name.
+    /// The task's id.
     pub task_id: &'a TaskId,
-    /// Whose it is.
+    /// The task's framework.
     pub framework_id: &'a FrameworkId,
-    /// Who runs it; none for a command.
+    /// The executor, or `None` for a command task.
     pub executor_id: Option<&'a ExecutorId>,
-    /// Where it runs.
+    /// The agent that runs the task.
     pub agent_id: &'a AgentId,
-    /// Where it stands.
+    /// The task's latest state.
     pub state: TaskState,
-    /// What it uses.
+    /// The task's resources.
     pub resources: &'a [Resource],
-    /// The role that this is allocated to.
+    /// The allocation role.
     pub role: &'a Role,
-    /// The last thing that was said of it.
+    /// The latest status.
     pub status: Option<StatusView<'a>>,
-    /// `mesos.v1.TaskInfo` as it was given; its name and ids may be left out.
+    /// The original `mesos.v1.TaskInfo`. Its name and ids may be stripped.
     pub info: &'a [u8],
 }
 
-/// Tasks that are written one after the other.
+/// A sequence of tasks to serialize.
 pub type ShownTasks<'i, 'a> = &'i mut dyn ExactSizeIterator<Item = ShownTask<'a>>;
 
 impl ShownTask<'_> {
-    /// The message, for who needs few of them.
+    /// Builds the message. Use `append_all` for long lists.
     #[must_use]
     pub fn message(&self) -> v1::Task {
         Sibling(*self, &RefCell::default()).build()
     }
 
-    /// Appends these.
+    /// Appends the tasks as list elements.
     pub fn append_all(tasks: ShownTasks<'_, '_>, listed: Listed<'_>, out: &mut Vec<u8>) {
         let family = RefCell::default();
         listed.append(tasks.map(|task| Sibling(task, &family)), out);
     }
 }
 
-/// Neighbours that share one list of resources, as the instances of a service do: the first one
-/// writes it, the others copy.
+/// Caches the serialized resources of the previous task. Tasks of one service share their resource
+/// list, so the following ones copy the bytes.
 #[derive(Default)]
 pub(super) struct Family<'a> {
     of: Option<(&'a [Resource], &'a Role)>,
@@ -67,7 +67,7 @@ pub(super) struct Family<'a> {
 }
 
 impl<'a> Family<'a> {
-    /// Appends the resources of the next task as `write` would.
+    /// Appends the task's resources from the cache, or else calls `write` and caches its output.
     #[inline(always)]
     pub(super) fn resources<P: Pen>(
         &mut self,
@@ -85,7 +85,7 @@ impl<'a> Family<'a> {
     }
 }
 
-/// A task, and the family of the one before it.
+/// A task together with the resource cache.
 struct Sibling<'f, 'a>(ShownTask<'a>, &'f RefCell<Family<'a>>);
 
 impl Shown for Sibling<'_, '_> {

@@ -1,4 +1,4 @@
-//! A task as `/tasks` and `/state` show it (spec §6.2). Next: `../quota.rs`.
+//! Serializes tasks for `/tasks` and `/state`.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub fn append_tasks(tasks: ShownTasks<'_, '_>, out: &mut Vec<u8>) {
     });
 }
 
-/// These have no protobuf, and so no numbers.
+/// These fields exist only in JSON, so they have no numbers.
 const fn key(name: &'static str) -> Field {
     (0, name)
 }
@@ -38,7 +38,7 @@ fn write_task<'a>(task: &ShownTask<'a>, family: &mut Family<'a>, pen: &mut Json)
         pen.value(key("limits"), &limits.collect::<BTreeMap<_, _>>());
     }
     pen.text(key("role"), task.role.as_str());
-    // The last one alone: the ones before are not kept.
+    // Only the latest status is stored.
     pen.array(key("statuses"), &task.status, write_status);
     pen.optional_text(key("user"), given.user());
     write_labels(given.labels().as_ref(), pen);

@@ -97,7 +97,7 @@ fn variable(variable: &v1::environment::Variable) -> Result<(), InvalidTask> {
     }
 }
 
-/// No process can be given a text that holds a NUL.
+/// Rejects NUL, which a process environment cannot contain.
 fn text(field: &'static str, value: &str) -> Result<(), InvalidTask> {
     match value.contains('\0') {
         true => Err(InvalidTask::Value { field, value: value.to_owned() }),
@@ -120,7 +120,7 @@ pub(super) fn container(container: &v1::ContainerInfo) -> Result<(), InvalidTask
     container.volumes.iter().try_for_each(volume)
 }
 
-/// Exactly one of the places that a volume can come from.
+/// Checks that a volume has exactly one of `host_path` and `source`.
 fn volume(volume: &v1::Volume) -> Result<(), InvalidTask> {
     match (&volume.host_path, &volume.source) {
         (Some(_), Some(_)) => {
@@ -146,7 +146,7 @@ fn volume_source(given: &volume::Source) -> Result<(), InvalidTask> {
             let field = "container.volumes.source.secret";
             secret(given.secret.as_ref().ok_or(InvalidTask::Missing(field))?)
         }
-        // Their parts are not read by this program.
+        // The fields of these sources are not decoded.
         Some(source::Type::DockerVolume | source::Type::HostPath | source::Type::CsiVolume) => {
             Ok(())
         }

@@ -1,6 +1,9 @@
-//! `TaskInfo` and `ExecutorInfo` as a framework asks for them, and as the domain's values: which
-//! resources they use is kept apart from the message, which is passed on unchanged. The rules are
-//! in `task/rules.rs`, `task/checks.rs` and `task/unsupported.rs`.
+//! Converts the `TaskInfo` and `ExecutorInfo` of a launch. The resources are extracted, and the
+//! rest of each message is passed on unchanged.
+//!
+//! - `rules.rs`: stateless validation of tasks, executors and groups
+//! - `checks.rs`: validation of checks, commands and containers
+//! - `unsupported.rs`: rejection of Mesos features that agents lack
 
 mod checks;
 mod rules;
@@ -18,54 +21,54 @@ use crate::mesos::v1;
 
 pub use rules::InvalidTask;
 
-/// What tasks are launched under: who accepts, where, and in which role.
+/// The framework, agent and role of the accepted offers.
 #[derive(Debug, Clone, Copy)]
 pub struct Under<'a> {
-    /// Who accepts.
+    /// The accepting framework.
     pub framework_id: &'a FrameworkId,
     /// The agent of the offers.
     pub agent_id: &'a AgentId,
-    /// The role that they were made to.
+    /// The allocation role of the offers.
     pub role: &'a Role,
 }
 
-/// A task before anybody has judged it.
+/// A requested task, not yet validated.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AskedTask {
-    /// Its name.
+    /// The task's id.
     pub task_id: TaskId,
     /// The message without resources and executor.
     pub message: v1::TaskInfo,
-    /// What it uses, each allocated.
+    /// The task's resources, with allocation roles.
     pub resources: Vec<Resource>,
-    /// Who shall run it.
+    /// The custom executor, if any.
     pub executor: Option<AskedExecutor>,
 }
 
-/// An executor before anybody has judged it.
+/// A requested executor, not yet validated.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AskedExecutor {
     /// The message without resources.
     pub message: v1::ExecutorInfo,
-    /// What it uses itself, each allocated.
+    /// The executor's own resources, with allocation roles.
     pub resources: Vec<Resource>,
 }
 
-/// The name of a task.
+/// Parses the task's id.
 ///
 /// # Errors
-/// When it has not the form of an id. Nothing can then be said about the task by its name.
+/// Fails if it is malformed, in which case no status can be sent for the task.
 pub fn id_from_wire(wire: &v1::TaskInfo) -> Result<TaskId, InvalidWire> {
     let id = TaskId::parse(wire.task_id.value.as_str());
     id.map_err(|source| InvalidWire::Id { field: "task_id", source })
 }
 
 impl AskedTask {
-    /// Takes a task in. Resources without an allocation are allocated to the role of the offers,
-    /// and the executor belongs to the framework unless it says otherwise (spec §2.1).
+    /// Converts a task. The allocation role defaults to that of the offers, and the executor's
+    /// framework to the accepting one.
     ///
     /// # Errors
-    /// When its name is none, or a resource breaks a rule of spec §1.5.
+    /// Fails if the id or a resource is invalid.
     pub fn from_wire(mut wire: v1::TaskInfo, under: &Under<'_>) -> Result<Self, InvalidWire> {
         let resources = std::mem::take(&mut wire.resources);
         let executor = wire.executor.take();
@@ -77,7 +80,7 @@ impl AskedTask {
         })
     }
 
-    /// Whom it runs as, where it says so itself.
+    /// Returns the user set in the task's command or executor.
     #[must_use]
     pub fn user(&self) -> Option<&str> {
         let executor = self.executor.as_ref();
@@ -85,7 +88,7 @@ impl AskedTask {
         own.or_else(|| executor?.user())
     }
 
-    /// The task of the domain and its executor, when that has a name that it can have.
+    /// Converts to the domain types. The executor is dropped if its id is malformed.
     #[must_use]
     pub fn into_domain(self) -> (TaskInfo, Option<ExecutorInfo>) {
         let Self { task_id, mut message, resources, executor } = self;
@@ -101,10 +104,10 @@ impl AskedTask {
 }
 
 impl AskedExecutor {
-    /// Takes an executor in.
+    /// Converts an executor.
     ///
     /// # Errors
-    /// When a resource breaks a rule of spec §1.5.
+    /// Fails if a resource is invalid.
     pub fn from_wire(mut wire: v1::ExecutorInfo, under: &Under<'_>) -> Result<Self, InvalidWire> {
         let resources = std::mem::take(&mut wire.resources);
         let own = v1::FrameworkId { value: under.framework_id.to_string() };
@@ -113,13 +116,13 @@ impl AskedExecutor {
         Ok(Self { resources, message: wire })
     }
 
-    /// Whom it runs as, where it says so itself.
+    /// Returns the user set in the executor's command.
     #[must_use]
     pub fn user(&self) -> Option<&str> {
         self.message.command.as_ref()?.user.as_deref()
     }
 
-    /// The executor of the domain, when its name has the form of one.
+    /// Converts to the domain type. Returns `None` if the id is malformed.
     #[must_use]
     pub fn into_domain(self) -> Option<ExecutorInfo> {
         Some(ExecutorInfo {
@@ -130,10 +133,10 @@ impl AskedExecutor {
     }
 }
 
-/// A task of which only the name can be told: whoever asked for it hears why it never runs.
+/// Converts a task whose resources are invalid, so that an error status can be sent for it.
 ///
 /// # Errors
-/// When even its name is none.
+/// Fails if its id is malformed too.
 pub fn without_resources(mut wire: v1::TaskInfo) -> Result<TaskInfo, InvalidWire> {
     wire.resources.clear();
     if let Some(executor) = &mut wire.executor {
@@ -147,13 +150,13 @@ pub fn without_resources(mut wire: v1::TaskInfo) -> Result<TaskInfo, InvalidWire
     })
 }
 
-/// The message of a task on record, for readers; its resources stand elsewhere.
+/// Decodes a stored task message, which has no resources.
 #[must_use]
 pub fn message(stored: &[u8]) -> v1::TaskInfo {
     v1::TaskInfo::decode(stored).unwrap_or_default()
 }
 
-/// The message of an executor on record, for readers; its resources stand elsewhere.
+/// Decodes a stored executor message, which has no resources.
 #[must_use]
 pub fn executor_message(stored: &[u8]) -> v1::ExecutorInfo {
     v1::ExecutorInfo::decode(stored).unwrap_or_default()

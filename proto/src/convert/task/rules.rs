@@ -1,6 +1,5 @@
-//! The rules on tasks, executors and groups of tasks, in the order of spec §2.2, as far as they
-//! need no state: whether a name is taken and whether the offer holds enough is not known here.
-//! Next: `checks.rs`.
+//! Stateless validation of tasks, executors and task groups, in Mesos' order. The master checks for
+//! ids in use and for sufficient resources.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +16,12 @@ use super::{AskedExecutor, AskedTask, Under, checks};
 use crate::mesos::v1;
 use crate::mesos::v1::{container_info, executor_info};
 
-/// Longest `data` of a task (published in the guide).
+/// Maximum size of the `data` of a task or executor.
 const DATA_BYTES_MAX: usize = 64 << 10;
 
-/// Why a task never runs.
+/// An invalid task, executor or task group.
 #[derive(Debug, Clone, PartialEq, Error)]
-#[expect(missing_docs, reason = "the message of each variant says what it is")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidTask {
     #[error("Task is for agent '{}', and the offer is of agent '{offered}'", truncate::text(given))]
     OtherAgent { given: String, offered: AgentId },
@@ -58,10 +57,10 @@ pub enum InvalidTask {
 }
 
 impl AskedTask {
-    /// Checks a task of a LAUNCH with its executor.
+    /// Validates a task of a LAUNCH and its executor.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// Returns the first violation.
     pub fn check(&self, under: &Under<'_>) -> Result<(), InvalidTask> {
         self.check_alone(under)?;
         if self.executor.is_some() == self.message.command.is_some() {
@@ -87,7 +86,7 @@ impl AskedTask {
         unsupported::task(&self.message, RunBy::Executor)
     }
 
-    /// What holds for every task.
+    /// Checks the rules common to all tasks.
     fn check_alone(&self, under: &Under<'_>) -> Result<(), InvalidTask> {
         let task = &self.message;
         if task.agent_id.value != under.agent_id.as_str() {
@@ -112,7 +111,7 @@ impl AskedExecutor {
         executor_info::Type::try_from(self.message.r#type?).ok()
     }
 
-    /// What holds for every executor.
+    /// Checks the rules common to all executors.
     fn check_alone(&self, under: &Under<'_>) -> Result<(), InvalidTask> {
         let executor = &self.message;
         ExecutorId::parse(executor.executor_id.value.as_str()).map_err(InvalidTask::ExecutorId)?;
@@ -128,10 +127,10 @@ impl AskedExecutor {
         short_data("executor.data", executor.data.as_deref())
     }
 
-    /// Checks the executor of a group with all its tasks.
+    /// Validates a task group and its executor.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// Returns the first violation.
     pub fn check_group(&self, tasks: &[AskedTask], under: &Under<'_>) -> Result<(), InvalidTask> {
         match self.kind() {
             None => return Err(InvalidTask::Missing("executor.type")),
@@ -166,7 +165,7 @@ impl AskedExecutor {
     }
 }
 
-/// What only holds for the tasks of a group.
+/// Checks the rules specific to tasks in a group.
 fn of_group(task: &AskedTask) -> Result<(), InvalidTask> {
     let why = "on a task of a group";
     if task.executor.is_some() {
@@ -202,7 +201,7 @@ fn short_data(field: &'static str, data: Option<&[u8]>) -> Result<(), InvalidTas
     }
 }
 
-/// A limit lies above what is asked for; one that is infinite is none.
+/// Checks that each limit is at least the requested amount. Infinity means unlimited.
 fn limits(task: &v1::TaskInfo, resources: &[Resource]) -> Result<(), InvalidTask> {
     for (name, limit) in &task.limits {
         if !matches!(name.as_str(), "cpus" | "mem") {

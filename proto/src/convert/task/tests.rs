@@ -1,4 +1,4 @@
-//! Tasks of the wire against the rules that need no state.
+//! Tests of stateless task validation.
 
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ fn scalar(name: &str, value: f64) -> Value {
     json!({"name": name, "type": "SCALAR", "scalar": {"value": value}})
 }
 
-/// A task that breaks no rule, with `more` laid over it; null takes a member out.
+/// Returns a valid task with the members of `more` overlaid. A null removes a member.
 fn task(more: &Value) -> Value {
     let mut task = json!({
         "name": "n", "task_id": {"value": "t"}, "agent_id": {"value": "c-S0"},
@@ -189,7 +189,7 @@ fn unsupported_container_fields_are_refused_by_name() {
     let host_path = json!({"type": "HOST_PATH", "host_path": {"path": "/x"}});
     let parent = json!({"type": "SANDBOX_PATH", "sandbox_path": {"type": "PARENT", "path": "a"}});
     let ports = json!([{"port_mappings": [{"host_port": 1, "container_port": 2}]}]);
-    // The last column says whether a custom executor receives the field of its task whole.
+    // The last column says whether the field is forwarded to a custom executor.
     for (key, value, field, is_forwarded) in [
         ("docker", json!({"image": "redis"}), "container.docker", false),
         ("mesos", json!({"image": image}), "container.mesos.image", false),

@@ -1,5 +1,5 @@
-//! Refuses, by the name of the field, what is valid in Mesos and what no agent here would honour.
-//! Masters check it at ACCEPT; agents check again, because an older master does not.
+//! Rejects fields that are valid in Mesos but that Holdfast agents would ignore. Masters check at
+//! ACCEPT; agents check again, because older masters do not.
 
 use super::InvalidTask;
 use crate::mesos::v1;
@@ -76,7 +76,7 @@ fn container(info: &v1::ContainerInfo) -> Result<(), InvalidTask> {
     not_forwarded(info)?;
     refuse(info.r#type != i32::from(container_info::Type::Mesos), "container.type", NO_IMAGES)?;
     refuse(info.hostname.is_some(), "container.hostname", HOST_NETWORK)?;
-    // An entry that asks for nothing means the host's network.
+    // An empty entry means host networking.
     let has_network = info.network_infos.iter().any(|network| {
         let v1::NetworkInfo { name, groups, ip_addresses, port_mappings, labels: _ } = network;
         name.is_some()

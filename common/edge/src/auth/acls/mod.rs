@@ -1,6 +1,5 @@
-//! Access control lists: Mesos' JSON made into typed rules, and the question whether a rule lets
-//! somebody do something (spec §9.2). Pure. Must not know what an operation asks for: that is
-//! `authz.rs`. Next: `authz.rs`.
+//! Parses Mesos' ACL JSON into typed rules and matches a subject and object against them. The
+//! `authz` module decides which permissions a request needs.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -18,24 +17,24 @@ use thiserror::Error;
 
 use super::action::{Action, ENDPOINT_PATHS, ObjectKind, REPLACED, WITHOUT_CALLS};
 
-/// The rules of a cluster.
+/// A parsed set of access control lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acls {
-    /// The answer where no rule matches.
+    /// The result if no rule matches.
     permissive: bool,
     rules: BTreeMap<Action, Vec<Rule>>,
-    /// The JSON that they were read from.
+    /// The source JSON.
     pub(super) text: String,
 }
 
-/// One rule: who, and what about.
+/// One ACL rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Rule {
     subjects: Entities,
     objects: Entities,
 }
 
-/// What one side of a rule names.
+/// The subjects or objects of a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Entities {
     Any,
@@ -48,17 +47,17 @@ enum Entities {
     },
 }
 
-/// Why a text is no access control list.
+/// A malformed ACL document.
 #[derive(Debug, Error)]
-#[expect(missing_docs, reason = "the message of each variant says what it is")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidAcls {
     #[error("expected a JSON object with a list of rules per action: {0}")]
     Json(#[source] serde_json::Error),
     #[error("'permissive': expected true or false")]
     Permissive,
-    #[error("'{key}' is no action; a rule that rules nothing would let everybody in")]
+    #[error("'{key}' is not an ACL action, so its rules would be ignored; check the spelling")]
     UnknownAction { key: String },
-    #[error("'{key}' is replaced by '{by}'{}", if *both { ", which stands there too" } else { "" })]
+    #[error("'{key}' is replaced by '{by}'{}", if *both { ", which is also set" } else { "" })]
     Replaced { key: &'static str, by: &'static str, both: bool },
     #[error("'{key}': expected a list of rules")]
     NoList { key: String },
@@ -79,11 +78,11 @@ pub enum InvalidAcls {
 }
 
 impl Acls {
-    /// Reads Mesos' JSON. Stricter than Mesos in one thing: a key that names no action is an
-    /// error, because Mesos ignores it and with it the rules that somebody relies on.
+    /// Parses Mesos' ACL JSON. Unlike Mesos, it rejects unknown keys, because ignoring a misspelt
+    /// key would silently drop its rules.
     ///
     /// # Errors
-    /// Names the action and the rule.
+    /// Names the invalid action and rule.
     pub fn parse(text: &str) -> Result<Self, InvalidAcls> {
         let mut lists: Map<String, Value> =
             serde_json::from_str(text).map_err(InvalidAcls::Json)?;
@@ -109,9 +108,8 @@ impl Acls {
         Ok(Self { permissive, rules, text: text.to_owned() })
     }
 
-    /// Whether `subject` may do this to `object`. No subject is nobody that is known, no object
-    /// is any at all: only rules on ANY and NONE match them. The first rule that matches both
-    /// sides decides.
+    /// Returns whether `subject` may perform `action` on `object`. The first rule that matches both
+    /// decides. `None` means an anonymous subject or any object, and matches only ANY and NONE.
     #[must_use]
     pub fn may(&self, action: Action, subject: Option<&str>, object: Option<&str>) -> bool {
         let rules = self.rules.get(&action).map_or(&[][..], Vec::as_slice);
@@ -121,14 +119,15 @@ impl Acls {
             .map_or(self.permissive, |rule| rule.subjects.allows() && rule.objects.allows())
     }
 
-    /// Lists that let nobody do anything, for a text that this program cannot read.
+    /// Returns ACLs that deny everything, as a fallback for ACLs that this version cannot parse.
     #[must_use]
     pub fn closed() -> Self {
         let text = r#"{"permissive": false}"#.to_owned();
         Self { permissive: false, rules: BTreeMap::new(), text }
     }
 
-    /// Whether the principal may replace these lists: `permissive` gives nobody that right.
+    /// Returns whether the principal may replace the ACLs. This needs an explicit rule:
+    /// `permissive` does not grant it.
     #[must_use]
     pub fn may_replace(&self, principal: Option<&Principal>) -> bool {
         let (action, subject) = (Action::ManageAcls, principal.map(Principal::as_str));
@@ -137,7 +136,7 @@ impl Acls {
             && self.rules[&action].iter().any(|rule| rule.subjects.matches(subject))
     }
 
-    /// Whether any rule speaks about this action; otherwise everybody may or nobody.
+    /// Returns whether the action has any rules. Without rules, `permissive` decides.
     #[must_use]
     pub fn rules_on(&self, action: Action) -> bool {
         self.rules.get(&action).is_some_and(|rules| !rules.is_empty())
@@ -147,7 +146,7 @@ impl Acls {
 impl Entities {
     fn matches(&self, asked: Option<&str>) -> bool {
         match self {
-            // NONE matches everything, so that it can refuse it.
+            // NONE matches everything, in order to deny it.
             Self::Any | Self::None => true,
             Self::Some(values) => asked.is_some_and(|asked| values.contains(asked)),
             Self::Roles { exact, parents } => asked.is_some_and(|asked| {
@@ -157,7 +156,7 @@ impl Entities {
         }
     }
 
-    /// What it says to whoever it matches.
+    /// Returns whether a match allows the action.
     const fn allows(&self) -> bool {
         match self {
             Self::Any | Self::Some(_) | Self::Roles { .. } => true,
@@ -185,7 +184,7 @@ fn read(action: Action, list: &[Value]) -> Result<Vec<Rule>, InvalidAcls> {
     Ok(rules)
 }
 
-/// Reads named objects as roles, where `parent/%` stands for the subtree below `parent`.
+/// Interprets object names as roles, where `parent/%` means the subtree below `parent`.
 fn roles(objects: Entities) -> Entities {
     let Entities::Some(names) = objects else { return objects };
     let (subtrees, exact): (BTreeSet<String>, BTreeSet<String>) =
@@ -218,7 +217,7 @@ struct EntitiesForm {
     values: Option<Vec<String>>,
 }
 
-/// Values beside ANY or NONE mean nothing, as in Mesos.
+/// Parses one side of a rule. As in Mesos, `values` is ignored with ANY or NONE.
 fn entities(value: &Value) -> Option<Entities> {
     let form = EntitiesForm::deserialize(value).ok()?;
     match (form.kind.as_deref(), form.values) {

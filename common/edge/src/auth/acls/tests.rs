@@ -1,4 +1,4 @@
-//! Tables of Mesos' matching rules and of what is no access control list.
+//! Table tests of ACL matching and of malformed ACLs.
 
 use super::*;
 
@@ -109,7 +109,7 @@ fn subtrees_come_before_the_single_roles_of_their_rule() {
         (Some("a"), Some("w"), false),
     ];
     check(acls, Action::ViewRole, &cases);
-    // The objects of other actions know no subtree.
+    // Only roles support the subtree syntax.
     let names = r#"{"run_tasks":[{"principals":{"type":"ANY"},"users":{"values":["a/%"]}}],
         "permissive":false}"#;
     check(names, Action::RunTask, &[(Some("p"), Some("a/b"), false), (None, Some("a/%"), true)]);
@@ -121,10 +121,10 @@ fn what_is_no_list_is_refused_with_its_place() {
         ("", "expected a JSON object"),
         ("[]", "expected a JSON object"),
         (r#"{"permissive":"no"}"#, "'permissive'"),
-        (r#"{"reserve_resource":[]}"#, "'reserve_resource' is no action"),
+        (r#"{"reserve_resource":[]}"#, "'reserve_resource' is not an ACL action"),
         (r#"{"resize_volume":[]}"#, "'resize_volume' is replaced by 'resize_volumes'"),
         (r#"{"set_quotas":[]}"#, "replaced by 'update_quotas'"),
-        (r#"{"set_quotas":[],"update_quotas":[]}"#, "which stands there too"),
+        (r#"{"set_quotas":[],"update_quotas":[]}"#, "which is also set"),
         (r#"{"view_roles":{}}"#, "'view_roles': expected a list"),
         (r#"{"view_roles":[{"principals":{"type":"ANY"}}]}"#, "'view_roles', rule 0"),
         (r#"{"view_roles":[{"principals":{"type":"ANY"},"users":{"type":"ANY"}}]}"#, "and 'roles'"),

@@ -1,6 +1,5 @@
-//! Who may do what: which permissions an operation, a registration, a subscription or a task needs,
-//! and whether the access control lists grant them (spec §2.2, §9.2). The lists may be replaced at
-//! any time. Must not know HTTP or the form of a request. Next: `viewer.rs`.
+//! Derives the permissions that an operation, registration, subscription or task needs, and checks
+//! them against the ACLs. The ACLs can be replaced at runtime; `snapshot.rs` pins one version.
 #![deny(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -28,29 +27,29 @@ pub use self::snapshot::InForce;
 use super::acls::Acls;
 use super::action::Action;
 
-/// Answers what a principal may do. Without lists everybody may do everything. Clones share their
-/// lists, also later ones.
+/// Checks requests against the current ACLs. Without ACLs everything is allowed. Clones share the
+/// ACLs, including later replacements.
 #[derive(Debug, Clone, Default)]
 pub struct Authorizer {
     acls: Arc<ArcSwapOption<Acls>>,
-    /// Those which count while the cluster has none.
+    /// The ACLs given at startup, which apply while the cluster has none.
     own: Option<Arc<Acls>>,
 }
 
-/// A principal may not do something.
+/// The ACLs deny an action.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{} may not {action} {about}", who(principal.as_ref()))]
 pub struct Forbidden {
-    /// Who asked.
+    /// The caller's principal.
     pub principal: Option<Principal>,
-    /// What for, as a verb.
+    /// The denied action, as a verb phrase.
     pub action: &'static str,
-    /// To what; only what the request itself named.
+    /// The object of the action. Contains only data from the request, to avoid leaking state.
     pub about: String,
 }
 
 impl Forbidden {
-    /// Says that the principal may not do this.
+    /// Creates the error for a denied action.
     #[must_use]
     pub fn of(principal: Option<&Principal>, action: &'static str, about: &str) -> Self {
         Self { principal: principal.cloned(), action, about: about.to_owned() }
@@ -64,11 +63,11 @@ fn who(principal: Option<&Principal>) -> String {
     )
 }
 
-/// One thing that must be granted.
+/// A permission that a request needs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Permission {
     action: Action,
-    /// None is any object at all: only rules on ANY grant it.
+    /// `None` means any object, which only a rule on ANY grants.
     object: Option<String>,
     about: String,
 }
@@ -81,45 +80,47 @@ impl fmt::Display for Permission {
 }
 
 impl Authorizer {
-    /// The JSON of the lists that this process began with.
+    /// Returns the JSON of the ACLs given at startup.
     #[must_use]
     pub fn own_text(&self) -> Option<&str> {
         self.own.as_ref().map(|own| own.text.as_str())
     }
 
-    /// An authorizer with these lists.
+    /// Creates an authorizer with these startup ACLs.
     #[must_use]
     pub fn new(acls: Acls) -> Self {
         let own = Some(Arc::new(acls));
         Self { acls: Arc::new(ArcSwapOption::new(own.clone())), own }
     }
 
-    /// Puts other lists in force; none for those that this one was made with.
+    /// Replaces the ACLs. `None` restores the startup ACLs.
     pub fn replace(&self, acls: Option<Acls>) {
         self.acls.store(acls.map(Arc::new).or_else(|| self.own.clone()));
     }
 
-    /// Whether the principal may replace the lists. Where some are in force, only a rule of theirs
-    /// gives that right: whoever may set them may do everything.
+    /// Returns whether the principal may replace the ACLs. If ACLs exist, this needs an explicit
+    /// rule, because it implies every other permission.
     #[must_use]
     pub fn may_replace(&self, principal: Option<&Principal>) -> bool {
         self.acls.load().as_deref().is_none_or(|acls| acls.may_replace(principal))
     }
 
-    /// Whether the principal may do this to that object; no object is any.
+    /// Returns whether the principal may perform the action. An `object` of `None` means any
+    /// object.
     #[must_use]
     pub fn may(&self, principal: Option<&Principal>, action: Action, object: Option<&str>) -> bool {
         let subject = principal.map(Principal::as_str);
         self.acls.load().as_deref().is_none_or(|acls| acls.may(action, subject, object))
     }
 
-    /// Whether there are no lists at all, so that everybody sees the same.
+    /// Returns whether there are no ACLs.
     #[must_use]
     pub fn is_absent(&self) -> bool {
         self.acls.load().is_none()
     }
 
-    /// Whether everybody may do this to everything, so that nothing has to be asked.
+    /// Returns whether the action is allowed for all principals and objects, so that checks can be
+    /// skipped.
     #[must_use]
     pub fn is_open(&self, action: Action) -> bool {
         self.acls
@@ -128,12 +129,11 @@ impl Authorizer {
             .is_none_or(|acls| acls.may(action, None, None) && !acls.rules_on(action))
     }
 
-    /// Whether the principal may have this operation carried out. `stored` finds the creator of
-    /// the volume on record that one in the request means, if there is such a volume: a creator
-    /// is who created it, not whom the request names.
+    /// Authorizes an operation. `stored` looks up the recorded creator of a volume, or returns
+    /// `None` if the volume does not exist. The creator named in the request is not trusted.
     ///
     /// # Errors
-    /// The first permission that is missing.
+    /// Returns the first missing permission.
     pub fn operation<'a>(
         &self,
         principal: Option<&Principal>,
@@ -146,7 +146,7 @@ impl Authorizer {
         self.all(principal, permissions(operation, stored))
     }
 
-    /// Whether this authorizer has to know who created a volume before it is destroyed.
+    /// Returns whether authorizing the operation needs the recorded creators of its volumes.
     #[must_use]
     pub fn asks_for_creators(&self, operation: &Operation) -> bool {
         match operation {
@@ -160,12 +160,12 @@ impl Authorizer {
         }
     }
 
-    /// Whether the principal may register as an agent with these resources. Where some are
-    /// reserved, each role is asked for, and `*` for those which are not (observed 2). An agent
-    /// without reservations needs no permission to reserve (case rse-013).
+    /// Authorizes an agent registration. If any resource is statically reserved, the principal
+    /// needs permission to reserve for each role, and for `*` if some resources are unreserved. An
+    /// agent without reservations needs no such permission.
     ///
     /// # Errors
-    /// The first permission that is missing. The agent may come again: lists change.
+    /// Returns the first missing permission. The agent may retry, since ACLs can change.
     pub fn registration(
         &self,
         principal: Option<&Principal>,
@@ -189,11 +189,10 @@ impl Authorizer {
         self.all(principal, [register].into_iter().chain(declared))
     }
 
-    /// Whether the principal may subscribe as a framework of these roles. One without roles
-    /// needs a rule on any.
+    /// Authorizes a framework subscription. A framework without roles needs a rule on ANY.
     ///
     /// # Errors
-    /// The first role that is missing.
+    /// Returns the first denied role.
     pub fn framework(
         &self,
         principal: Option<&Principal>,
@@ -209,10 +208,10 @@ impl Authorizer {
         self.all(principal, roles.iter().map(of_role).chain(nowhere))
     }
 
-    /// Whether the principal may change the quota of these roles.
+    /// Authorizes a quota update for these roles.
     ///
     /// # Errors
-    /// The first role that is missing.
+    /// Returns the first denied role.
     pub fn quota<'a>(
         &self,
         principal: Option<&Principal>,
@@ -222,10 +221,10 @@ impl Authorizer {
         self.all(principal, roles.into_iter().map(update))
     }
 
-    /// Whether the principal may change the weight of these roles.
+    /// Authorizes a weight update for these roles.
     ///
     /// # Errors
-    /// The first role that is missing.
+    /// Returns the first denied role.
     pub fn weights<'a>(
         &self,
         principal: Option<&Principal>,
@@ -235,11 +234,10 @@ impl Authorizer {
         self.all(principal, roles.into_iter().map(update))
     }
 
-    /// Whether the principal may do this to machines: schedule them, take them down, or bring them
-    /// up.
+    /// Authorizes scheduling, starting or stopping maintenance.
     ///
     /// # Errors
-    /// When that is missing.
+    /// Fails if the ACLs deny the action.
     pub fn maintenance(
         &self,
         principal: Option<&Principal>,
@@ -249,10 +247,10 @@ impl Authorizer {
         self.all(principal, [Permission { action, object: None, about }])
     }
 
-    /// Whether the principal may run a task as this user.
+    /// Authorizes running a task as `user`.
     ///
     /// # Errors
-    /// When that is missing.
+    /// Fails if the ACLs deny it.
     pub fn task(&self, principal: Option<&Principal>, user: &str) -> Result<(), Forbidden> {
         let run = Permission {
             action: Action::RunTask,
@@ -280,7 +278,7 @@ impl Authorizer {
     }
 }
 
-/// Everything that an operation needs to be granted, each thing once.
+/// Returns the distinct permissions that an operation needs.
 fn permissions<'a>(
     operation: &'a Operation,
     stored: impl Fn(&'a Resource) -> Option<Option<Principal>>,
@@ -305,13 +303,13 @@ fn permissions<'a>(
             let resize = |role: &str| of_role(Action::ResizeVolume, role);
             for_role(resize, volume).into_iter().collect()
         }
-        // RUN_TASK is asked task by task, before there is a launch.
+        // RUN_TASK is checked per task, before the launch is built.
         Operation::Launch(_) => BTreeSet::new(),
     }
 }
 
-/// From one reservation stack to another: each level that goes, then each that comes. Both
-/// lists carry one stack each, which was checked before.
+/// Returns the permissions to move between reservation stacks: unreserve each popped level and
+/// reserve each pushed one. Validation has ensured that each list has a single stack.
 fn moves(source: &[Resource], resources: &[Resource]) -> BTreeSet<Permission> {
     let stack = |list: &[Resource]| list.first().map(|first| first.reservations.clone());
     let (from, to) = (stack(source).unwrap_or_default(), stack(resources).unwrap_or_default());
@@ -344,14 +342,14 @@ fn unreserve(reserver: Option<&Principal>) -> Permission {
     }
 }
 
-/// A volume that nobody made by name counts as that of the principal "", so that only a rule on
-/// ANY grants it. One that is not there needs no permission: it is refused as not found, as in
-/// Mesos, and a repeat under a key gets its answer after the volume is gone.
+/// Returns the permission to destroy a volume. A volume without a creator counts as created by the
+/// principal "". A missing volume needs no permission: it is rejected as not found, as in Mesos,
+/// and an idempotent retry must still get its result after the volume is gone.
 fn destroy(volume: &Resource, creator: Option<Principal>) -> Permission {
     Permission {
         action: Action::DestroyVolume,
         object: Some(creator.map(|creator| creator.as_str().to_owned()).unwrap_or_default()),
-        // Not its creator: that is not for everybody to know.
+        // The error must not reveal the creator.
         about: volume.volume_id().map(|id| format!("'{id}'")).unwrap_or_default(),
     }
 }

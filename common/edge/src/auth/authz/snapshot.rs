@@ -1,5 +1,4 @@
-//! Lists that stay as they were, for whoever keeps what follows from them: that is right for as
-//! long as they are in force. Decides nothing. Next: `../viewer.rs`.
+//! A snapshot of the ACLs. Caches of filtered responses keep one to detect that the ACLs changed.
 
 use std::sync::Arc;
 
@@ -7,12 +6,12 @@ use arc_swap::ArcSwapOption;
 
 use super::{Acls, Authorizer};
 
-/// The lists of one moment. Two are equal when nothing has replaced them in between.
+/// The ACLs at one point in time. Two snapshots are equal if no replacement happened between them.
 #[derive(Debug, Clone)]
 pub struct InForce(Option<Arc<Acls>>);
 
 impl Authorizer {
-    /// The lists as they are now.
+    /// Returns a snapshot of the current ACLs.
     #[must_use]
     pub fn in_force(&self) -> InForce {
         InForce(self.acls.load_full())
@@ -20,13 +19,13 @@ impl Authorizer {
 }
 
 impl InForce {
-    /// Whether there were none, so that everybody might do everything.
+    /// Returns whether there were no ACLs, so that everything was allowed.
     #[must_use]
     pub const fn is_none(&self) -> bool {
         self.0.is_none()
     }
 
-    /// An authorizer that keeps to them.
+    /// Returns an authorizer fixed to this snapshot.
     #[must_use]
     pub fn authorizer(&self) -> Authorizer {
         Authorizer { acls: Arc::new(ArcSwapOption::new(self.0.clone())), own: None }

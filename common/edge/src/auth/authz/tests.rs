@@ -1,4 +1,4 @@
-//! Which permissions operations and registrations need.
+//! Tests of the permissions that operations and registrations need.
 
 use resources::cluster::message::AgentInfo;
 use resources::format::parse;
@@ -116,7 +116,7 @@ fn the_stored_creator_counts_not_the_one_of_the_request() {
     assert!(may(Some("mia"), Some(None)).is_err());
     let refused = may(Some("mia"), Some(Some("secret"))).unwrap_err().to_string();
     assert_eq!(refused, "principal 'mia' may not destroy volume 'v'");
-    assert_eq!(may(Some("ops"), None), Ok(()), "what is not there is refused by the state");
+    assert_eq!(may(Some("ops"), None), Ok(()), "the state rejects a missing volume");
 }
 
 #[test]

@@ -1,37 +1,37 @@
-//! What a trie is made of: entries, and the places where their keys differ. Next: `tests.rs`.
+//! The nodes of the trie. Keys are addressed by nibble index. A key's *symbol* at an index is one
+//! of 16 nibble values or the end of the key, encoded as a single bit.
 
 use std::sync::Arc;
 
 use super::TrieKey;
 
-/// Room for an entry or a branch.
+/// A child slot, which may be empty.
 pub(super) type Slot<K, V> = Option<Node<K, V>>;
 
-/// An entry, or a place where keys differ.
+/// A leaf entry or a branch.
 #[derive(Clone)]
 pub(super) enum Node<K, V> {
     Leaf(K, V),
     Branch(Branch<K, V>),
 }
 
-/// Keys that are the same up to a step, and go on differently there.
+/// A node whose keys share a prefix and first differ at one nibble.
 #[derive(Clone)]
 pub(super) struct Branch<K, V> {
-    /// The step: half a byte, the upper half of the first byte is step 0.
+    /// The nibble index at which the keys differ. Index 0 is the high half of the first byte.
     pub(super) at: u32,
-    /// How keys go on.
+    /// The symbols that have a child.
     pub(super) turns: Turns,
-    /// The steps since the branch above, in which all keys are the same, if they are so few.
+    /// The first `SKIPPED_MAX` of the common nibbles between the parent branch and this one.
     pub(super) since: u32,
-    /// How many entries are below.
+    /// Number of entries in the subtree.
     pub(super) entries: u32,
-    /// Where each turn leads, in the order of the turns; room behind them. There are two at
-    /// least.
+    /// The children in symbol order (at least two), followed by spare capacity.
     pub(super) children: Arc<[Slot<K, V>]>,
 }
 
-/// One bit for each turn that a key takes. The end stands apart as a flag, whose spare values
-/// tell what is in a slot: that saves a word in each.
+/// A bitmap of symbols. End-of-key is a separate `bool`, whose niche holds the discriminants of
+/// `Slot` and saves a word per slot.
 #[derive(Clone, Copy)]
 pub(super) struct Turns {
     halves: u16,
@@ -39,7 +39,7 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    #[expect(clippy::cast_possible_truncation, reason = "there are 17 turns")]
+    #[expect(clippy::cast_possible_truncation, reason = "there are only 17 symbols")]
     pub(super) const fn of(bits: u32) -> Self {
         Self { halves: (bits >> 1) as u16, has_end: bits & 1 == 1 }
     }
@@ -48,21 +48,21 @@ impl Turns {
     }
 }
 
-/// Turns that there are: the end of a key, and every half of a byte.
+/// Number of symbols: end-of-key and 16 nibble values.
 const TURNS: usize = 17;
-/// The sizes by which a branch grows before it has room for all turns. Names mostly differ in a
-/// decimal digit, or in one of the six letters of a hexadecimal one; resources in three letters.
+/// The capacities that a branch grows through before it reaches `SYMBOLS`. Ids mostly differ in a
+/// decimal digit or one of six hex letters, and resource names in three letters.
 const ROOMS: [usize; 4] = [3, 4, 6, 10];
-/// Steps that `Branch::since` has room for.
+/// Number of nibbles that fit into `Branch::skipped`.
 const SINCE_MAX: usize = 8;
 
-/// How a key goes on at a step, as one bit. The end of the key comes before all else.
+/// Returns the key's symbol at a nibble index, as a single bit. End-of-key sorts first.
 pub(super) fn turn(key: &[u8], at: usize) -> u32 {
-    // No choice between the halves: which of them a branch looks at cannot be foreseen.
+    // Select the nibble without branching, which the CPU could not predict.
     key.get(at / 2).map_or(1, |byte| 2 << (byte >> (4 * (1 - at % 2)) & 0xf))
 }
 
-/// The first step at which two keys differ.
+/// Returns the first nibble index at which two keys differ.
 pub(super) fn parting(left: &[u8], right: &[u8]) -> Option<usize> {
     const WORD: usize = 16;
     let words = left.chunks_exact(WORD).zip(right.chunks_exact(WORD));
@@ -74,8 +74,8 @@ pub(super) fn parting(left: &[u8], right: &[u8]) -> Option<usize> {
         .then(|| if turn(left, at) == turn(right, at) { at + 1 } else { at })
 }
 
-/// The steps of a key in a number, four bits each, the first one lowest; as many as there is
-/// room for. The key is longer.
+/// Packs up to `SKIPPED_MAX` nibbles of `from..to` into a number, the first one lowest. The key
+/// must cover the range.
 pub(super) fn steps(key: &[u8], from: usize, to: usize) -> u32 {
     let to = to.min(from + SINCE_MAX);
     (from..to).rev().fold(0, |steps, at| steps << 4 | (turn(key, at).trailing_zeros() - 1) & 0xf)
@@ -85,7 +85,7 @@ impl<K, V> Branch<K, V> {
     pub(super) const fn at(&self) -> usize {
         self.at as usize
     }
-    /// Where a turn stands among the children, or would.
+    /// Returns the index that a symbol has, or would have, among the children.
     pub(super) const fn position(&self, turn: u32) -> usize {
         (self.turns.bits() & (turn - 1)).count_ones() as usize
     }
@@ -99,7 +99,7 @@ impl<K, V> Branch<K, V> {
     pub(super) const fn len(&self) -> usize {
         self.turns.bits().count_ones() as usize
     }
-    /// Some key below.
+    /// Returns any key in the subtree.
     pub(super) fn any_key(&self) -> Option<&K> {
         let mut branch = self;
         loop {
@@ -112,15 +112,15 @@ impl<K, V> Branch<K, V> {
 }
 
 impl<K: TrieKey, V> Branch<K, V> {
-    /// The first step before this branch at which a key differs from all below. The branch
-    /// above is at the step before `from`, and the key is the same up to there.
+    /// Returns the first index before this branch at which `key` differs from the subtree's common
+    /// prefix. The key must match up to `from`, the index after the parent branch.
     pub(super) fn parting(&self, key: &[u8], from: usize) -> Option<usize> {
         let at = self.at();
         if at - from > SINCE_MAX {
             let other = self.any_key()?;
             return parting(key, other.bytes().as_ref()).filter(|parting| *parting < at);
         }
-        // The key may end in between, which is no half of a byte.
+        // The key may end within the skipped nibbles.
         let to = at.min(2 * key.len());
         let differing = self.since ^ steps(key, from, to);
         let parting = from + differing.trailing_zeros() as usize / 4;
@@ -129,7 +129,8 @@ impl<K: TrieKey, V> Branch<K, V> {
 }
 
 impl<K: Clone, V: Clone> Branch<K, V> {
-    /// The children, for changes, with room for so many. Copies what a clone shares.
+    /// Returns the children for modification, with at least the given capacity. Copies them if
+    /// shared.
     pub(super) fn children_mut(&mut self, room: usize) -> &mut [Slot<K, V>] {
         if self.children.len() < room {
             let len = ROOMS.into_iter().find(|len| *len >= room).unwrap_or(TURNS);
@@ -140,7 +141,7 @@ impl<K: Clone, V: Clone> Branch<K, V> {
         }
         Arc::make_mut(&mut self.children)
     }
-    /// Adds an entry at a turn that no key takes yet.
+    /// Adds a leaf for a symbol that has no child yet.
     pub(super) fn add(&mut self, turn: u32, child: Node<K, V>) {
         let (position, len) = (self.position(turn), self.len());
         let children = self.children_mut(len + 1);
@@ -149,7 +150,7 @@ impl<K: Clone, V: Clone> Branch<K, V> {
         self.turns = Turns::of(self.turns.bits() | turn);
         self.entries += 1;
     }
-    /// Takes the entry at a turn out.
+    /// Removes the leaf for a symbol.
     pub(super) fn take(&mut self, turn: u32) {
         let (position, len) = (self.position(turn), self.len());
         let children = self.children_mut(0);
@@ -161,7 +162,7 @@ impl<K: Clone, V: Clone> Branch<K, V> {
 }
 
 impl<K, V> Node<K, V> {
-    /// Some key below.
+    /// Returns any key in the subtree.
     pub(super) fn any_key(&self) -> Option<&K> {
         match self {
             Self::Leaf(key, _) => Some(key),
@@ -183,7 +184,7 @@ impl<K, V> Node<K, V> {
 }
 
 impl<K: TrieKey, V> Node<K, V> {
-    /// A branch with a leaf that takes a turn of its own at this step, and what was there.
+    /// Creates a branch at index `at` from a new leaf and the existing node.
     pub(super) fn of_two(at: usize, since: u32, (own, leaf): (u32, Self), mut other: Self) -> Self {
         let theirs = other.any_key().map_or(1, |key| turn(key.bytes().as_ref(), at));
         other.comes_after(at + 1);
@@ -193,7 +194,7 @@ impl<K: TrieKey, V> Node<K, V> {
         let children = Arc::new(children.map(Some));
         Self::Branch(Branch { at, turns: Turns::of(own | theirs), since, entries, children })
     }
-    /// The branch above is at the step before `from` now.
+    /// Recomputes the skipped nibbles for a new parent branch at index `from - 1`.
     pub(super) fn comes_after(&mut self, from: usize) {
         match self {
             Self::Leaf(..) => {}
@@ -204,7 +205,7 @@ impl<K: TrieKey, V> Node<K, V> {
             }
         }
     }
-    /// The first step at which a key differs from the one below that it differs from last.
+    /// Returns the first index at which `key` differs from its closest match in the subtree.
     pub(super) fn parting(&self, key: &[u8]) -> Option<usize> {
         let (mut node, mut from) = (self, 0);
         loop {
@@ -222,8 +223,8 @@ impl<K: TrieKey, V> Node<K, V> {
     }
 }
 
-/// Keys may be long, and a chain of branches as long as they: nothing here calls itself, and the
-/// end of a chain must not either.
+/// Drops iteratively. A chain of branches can be as long as a key, and recursion could overflow the
+/// stack.
 impl<K, V> Drop for Branch<K, V> {
     fn drop(&mut self) {
         let mut left = Vec::new();
@@ -235,7 +236,7 @@ impl<K, V> Drop for Branch<K, V> {
 }
 
 impl<K, V> Branch<K, V> {
-    /// Moves the branches below to others, where no clone has them.
+    /// Moves the child branches to `to`, unless a clone shares them.
     fn give_up(&mut self, to: &mut Vec<Self>) {
         for slot in Arc::get_mut(&mut self.children).into_iter().flatten() {
             if slot.as_ref().is_some_and(Node::is_branch)

@@ -1,11 +1,9 @@
-//! The map that sets of resources stand in, and whatever else has many entries and changes with
-//! every operation: ordered by the bytes of its keys, with clones that share what neither has
-//! changed since. A look-up goes by the few places where keys differ (a
-//! qp-trie, after Tony Finch) and compares whole keys once, so that it costs what the key is
-//! long and hardly more in a large set than in a small one; a tree of comparisons would not do.
-//! What is far off costs more than what is computed: a branch stands where its parent leads to
-//! it, with all that the way needs to know, and no key is looked at but the one that is meant.
-//! Knows nothing of its values. Next: `trie/branch.rs`.
+//! A persistent qp-trie (after Tony Finch): a map ordered by key bytes, whose clones share
+//! unchanged nodes. It backs resource sets and other large, frequently changed maps.
+//!
+//! A lookup inspects only the nibbles at which keys differ and then compares one whole key, so its
+//! cost depends on key length and barely on map size. Cache misses dominate, so branches are stored
+//! inline in their parent's child array. `branch.rs` defines the nodes.
 
 mod branch;
 
@@ -15,17 +13,17 @@ use std::sync::Arc;
 
 use self::branch::{Branch, Node, Slot, steps, turn};
 
-/// What can be a key. Its bytes are all that is looked at, and none has 2 GiB of them.
+/// A trie key. Only its bytes matter, and they must be shorter than 2 GiB.
 pub trait TrieKey: Clone {
-    /// Its bytes, made or lent.
+    /// The key bytes, owned or borrowed.
     type Bytes<'a>: AsRef<[u8]>
     where
         Self: 'a;
-    /// The bytes by which it is found and ordered.
+    /// Returns the bytes used for lookup and ordering.
     fn bytes(&self) -> Self::Bytes<'_>;
 }
 
-/// Numbers, in their order.
+/// Big-endian, so that byte order equals numeric order.
 impl TrieKey for u64 {
     type Bytes<'a> = [u8; 8];
     fn bytes(&self) -> [u8; 8] {
@@ -33,14 +31,14 @@ impl TrieKey for u64 {
     }
 }
 
-/// An ordered map: a clone costs a counter; the rest what a key is long at most.
+/// An ordered map with O(1) clones. Lookups and updates are linear in the key length.
 #[derive(Clone)]
 pub struct Trie<K, V> {
     root: Slot<K, V>,
 }
 
 impl<K, V> Trie<K, V> {
-    /// How many entries there are.
+    /// Returns the number of entries.
     #[must_use]
     pub const fn len(&self) -> usize {
         match &self.root {
@@ -48,12 +46,13 @@ impl<K, V> Trie<K, V> {
             None => 0,
         }
     }
-    /// Whether there is none.
+    /// Returns whether the map is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.root.is_none()
     }
-    /// Whether one is a clone of the other, with several entries, and neither has changed since.
+    /// Returns whether both are unmodified clones of one trie. Always false for fewer than two
+    /// entries.
     pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
         match (&self.root, &other.root) {
             (Some(Node::Branch(own)), Some(Node::Branch(other))) => {
@@ -62,16 +61,16 @@ impl<K, V> Trie<K, V> {
             _ => false,
         }
     }
-    /// By key.
+    /// Iterates in key order.
     #[must_use]
     pub fn iter(&self) -> Iter<'_, K, V> {
         Iter::below(self.root.as_ref())
     }
-    /// The keys, in their order.
+    /// Iterates over the keys in order.
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         self.iter().map(|(key, _)| key)
     }
-    /// The values by key.
+    /// Iterates over the values in key order.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }
@@ -89,7 +88,7 @@ impl<K, V> Trie<K, V> {
 }
 
 impl<K: TrieKey, V> Trie<K, V> {
-    /// What stands at a key.
+    /// Returns the value for a key.
     #[must_use]
     pub fn get(&self, key: &K) -> Option<&V> {
         self.entry(key.bytes().as_ref()).map(|(_, value)| value)
@@ -104,7 +103,7 @@ impl<K: TrieKey, V> Trie<K, V> {
             }
         }
     }
-    /// What stands at a key that begins much like this one.
+    /// Returns the value of a key that is likely to share a long prefix with `key`.
     #[must_use]
     pub fn near(&self, key: &K) -> Option<&V> {
         let bytes = key.bytes();
@@ -118,12 +117,12 @@ impl<K: TrieKey, V> Trie<K, V> {
             }
         }
     }
-    /// Whether something stands at a key.
+    /// Returns whether the key is present.
     #[must_use]
     pub fn contains_key(&self, key: &K) -> bool {
         self.get(key).is_some()
     }
-    /// The entries whose keys begin so, by key.
+    /// Iterates in order over the entries whose keys have this prefix.
     #[must_use]
     pub fn starting_with(&self, bytes: &[u8]) -> Iter<'_, K, V> {
         Iter::below(self.subtree(bytes))
@@ -135,14 +134,14 @@ impl<K: TrieKey, V> Trie<K, V> {
         {
             node = branch.child(bytes)?;
         }
-        // Only the steps in between were looked at.
+        // The descent skipped the nibbles between branches, so verify the whole prefix.
         node.any_key()?.bytes().as_ref().starts_with(bytes).then_some(node)
     }
 }
 
 impl<K: TrieKey, V: Clone> Trie<K, V> {
-    /// The same entries in their order, in parts of `most` at most, which share them as clones
-    /// do. Costs a few steps for each part and none for an entry.
+    /// Splits the map into ordered parts of at most `most` entries that share its nodes. The cost
+    /// is per part, not per entry.
     #[must_use]
     pub fn split(&self, most: usize) -> Vec<Self> {
         let (mut parts, mut rest) = (Vec::new(), Vec::from_iter(&self.root));
@@ -160,11 +159,11 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
         }
         parts
     }
-    /// For a change in place. Copies the way to the entry as far as a clone shares it.
+    /// Returns a mutable value, first copying any shared nodes on its path.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.entry_mut(key.bytes().as_ref()).map(|(_, value)| value)
     }
-    /// The same with the key, whose bytes must stay what they are.
+    /// Like `get_mut`, but also returns the key. The caller must not change the key's bytes.
     pub(crate) fn entry_mut(&mut self, bytes: &[u8]) -> Option<(&mut K, &mut V)> {
         let mut node = self.root.as_mut()?;
         loop {
@@ -177,11 +176,11 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
             }
         }
     }
-    /// Puts a value there, in the place of what was there.
+    /// Inserts or replaces a value.
     pub fn insert(&mut self, key: K, value: V) {
         self.insert_at(key.clone().bytes().as_ref(), key, value);
     }
-    /// The same for who has the bytes of the key at hand.
+    /// Like `insert`, with the key bytes already computed.
     pub(crate) fn insert_at(&mut self, bytes: &[u8], key: K, value: V) {
         let Some(root) = &self.root else {
             self.root = Some(Node::Leaf(key, value));
@@ -204,11 +203,11 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
             other => *slot = other.map(|other| Node::of_two(at, since, (own, leaf), other)),
         }
     }
-    /// Takes an entry out, if it is there.
+    /// Removes an entry if it is present.
     pub fn remove(&mut self, key: &K) {
         self.remove_at(key.bytes().as_ref());
     }
-    /// The same by the bytes of its key.
+    /// Like `remove`, by key bytes.
     pub(crate) fn remove_at(&mut self, bytes: &[u8]) {
         if self.entry(bytes).is_none() {
             return;
@@ -225,8 +224,8 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
             *slot = left;
         }
     }
-    /// The place on the way to a key from where the way does not go on, with the step after the
-    /// branch above. The branches above count `more` entries from now on.
+    /// Descends towards `key` while `descend` holds. Returns the slot reached and the nibble index
+    /// after its parent branch. Adds `delta` to the entry count of each branch passed.
     fn slot_mut(
         &mut self,
         key: &[u8],
@@ -249,7 +248,7 @@ fn has<K: TrieKey>(key: &K, bytes: &[u8]) -> bool {
     key.bytes().as_ref() == bytes
 }
 
-/// The position of the child on the way to a key, if the way goes on there.
+/// Returns the position of the child that leads to `key`, if `descend` accepts it.
 fn way<K, V>(
     node: Option<&Node<K, V>>,
     key: &[u8],
@@ -270,7 +269,7 @@ impl<K, V> Default for Trie<K, V> {
     }
 }
 
-/// The same entries.
+/// Compares the entries.
 impl<K: PartialEq, V: PartialEq> PartialEq for Trie<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.iter().eq(other.iter())
@@ -293,9 +292,9 @@ impl<'a, K, V> IntoIterator for &'a Trie<K, V> {
     }
 }
 
-/// The entries by key.
+/// An iterator over the entries in key order.
 pub struct Iter<'a, K, V> {
-    /// What comes first, where it is no child.
+    /// The subtree root, until it is visited.
     top: Option<&'a Node<K, V>>,
     ways: Vec<slice::Iter<'a, Slot<K, V>>>,
 }
@@ -318,7 +317,7 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
             match node {
                 Some(Node::Leaf(key, value)) => return Some((key, value)),
                 Some(Node::Branch(branch)) => self.ways.push(branch.children.iter()),
-                // Only room is behind the last one.
+                // Only spare capacity follows the last child.
                 None => _ = self.ways.pop(),
             }
         }

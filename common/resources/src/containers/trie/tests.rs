@@ -1,4 +1,4 @@
-//! The tree against the map of the standard library.
+//! Checks the trie against `BTreeMap`.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use super::branch::Turns;
 use super::*;
 use crate::resource::identity::Key;
 
-/// Few different bytes, so that keys share beginnings and are beginnings of one another.
+/// Generates keys from a small alphabet, so that they share prefixes and are prefixes of each
+/// other.
 fn key() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(prop::sample::select(vec![0, 1, 2, 0x10, 0x12, 0xff]), 0..6)
 }
@@ -70,7 +71,7 @@ proptest! {
             for mut part in parts {
                 prop_assert!((1..=most).contains(&part.len()));
                 prop_assert_eq!(part.len(), part.iter().count());
-                // A part is a trie like any other.
+                // Each part must be a valid trie.
                 let mut expected = BTreeMap::from_iter(contents(&part));
                 part.insert(Key::from_bytes(&beginning), 7);
                 expected.insert(beginning.clone(), 7);

@@ -1,5 +1,5 @@
-//! Texts of the command line: `--resources`, `--attributes`, values and durations (spec §1.8).
-//! JSON is read by the caller; its objects come in as `ResourceForm`s.
+//! Parses the text formats of `--resources`, `--attributes`, values and durations. The caller
+//! parses JSON and passes it in as `ResourceForm`s.
 
 #[cfg(test)]
 mod tests;
@@ -19,9 +19,9 @@ use crate::set::Resources;
 use crate::types::role::Role;
 use crate::types::truncate;
 
-/// Why a text is no value.
+/// A malformed value.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the message of each variant says what it is")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidValue {
     #[error("value is empty")]
     Empty,
@@ -37,9 +37,9 @@ pub enum InvalidValue {
     Subnormal(String),
 }
 
-/// Why a text is no list of resources of an agent.
+/// An invalid `--resources` list.
 #[derive(Debug, Clone, PartialEq, Error)]
-#[expect(missing_docs, reason = "the message of each variant says what it is")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidResources {
     #[error("resource '{}' needs exactly one ':'", truncate::text(.0))]
     Colon(String),
@@ -67,9 +67,9 @@ pub enum InvalidResources {
     TooMuch { name: String, sum: Scalar },
 }
 
-/// Why a text is no list of attributes.
+/// An invalid `--attributes` list.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the message of each variant says what it is")]
+#[expect(missing_docs, reason = "the error messages document the variants")]
 pub enum InvalidAttributes {
     #[error("attribute '{}' is not name:value", truncate::text(.0))]
     Format(String),
@@ -81,31 +81,31 @@ pub enum InvalidAttributes {
     Range { name: String, value: String },
 }
 
-/// Why a text is no duration.
+/// A malformed duration.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("'{}' is no duration such as 250ms, 1.5secs, 10mins or 2weeks", truncate::text(text))]
 pub struct InvalidDuration {
-    /// The text.
+    /// The rejected input.
     pub text: String,
 }
 
-/// What a text says, before it is judged as a resource or an attribute.
+/// A parsed value, not yet validated as a resource or attribute.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ParsedValue {
     /// A finite number, zero or more.
     Scalar(f64),
     /// Intervals, coalesced.
     Ranges(Ranges),
-    /// Items in the order of the text, perhaps with duplicates.
+    /// Items in input order, possibly with duplicates.
     Set(Vec<String>),
-    /// Anything else, without blanks.
+    /// Anything else, with spaces removed.
     Text(String),
 }
 
-/// Reads one value.
+/// Parses a scalar, ranges, a set or text.
 ///
 /// # Errors
-/// Malformed brackets and ranges, nothing at all, and numbers that are subnormal.
+/// Fails on empty input, malformed brackets or ranges, and subnormal numbers.
 pub fn value(text: &str) -> Result<ParsedValue, InvalidValue> {
     let text = text.trim().replace(' ', "");
     if text.is_empty() {
@@ -150,7 +150,7 @@ fn balanced(text: &str, (open, close): (char, char)) -> bool {
     depth == 0
 }
 
-/// `[1-3,7-9]`. Overlaps are merged here, unlike in JSON (decisions A12).
+/// Parses `[1-3,7-9]`. Overlaps are merged here, whereas JSON input rejects them.
 fn ranges(text: &str) -> Result<Ranges, InvalidValue> {
     let numbers = text.split(['[', ']', '-', ',', '\n']).filter(|token| !token.is_empty());
     let numbers: Result<Vec<u64>, _> = numbers.map(str::parse).collect();
@@ -167,20 +167,20 @@ fn ranges(text: &str) -> Result<Ranges, InvalidValue> {
     Ok(Ranges::from_unsorted(list.collect()))
 }
 
-/// Reads the text form of `--resources`: `cpus:4;ports(web):[80-90];disk:512`.
+/// Parses the text form of `--resources`: `cpus:4;ports(web):[80-90];disk:512`.
 ///
 /// # Errors
-/// Says what is wrong with the first bad item.
+/// Reports the first invalid item.
 pub fn resources_text(text: &str, default_role: &Role) -> Result<Resources, InvalidResources> {
     let items = text.split(';').filter(|item| !item.is_empty());
     let forms: Result<Vec<_>, _> = items.map(|item| item_form(item, default_role)).collect();
     declared(forms?)
 }
 
-/// Takes the JSON form of `--resources`. Objects that say nothing of a role get `default_role`.
+/// Converts the JSON form of `--resources`. Objects without a role get `default_role`.
 ///
 /// # Errors
-/// Says what is wrong with the first bad object.
+/// Reports the first invalid object.
 pub fn resources_forms(
     mut forms: Vec<ResourceForm>,
     default_role: &Role,
@@ -237,7 +237,8 @@ fn item_form(item: &str, default_role: &Role) -> Result<ResourceForm, InvalidRes
     Ok(form)
 }
 
-/// Validates, builds the set, and refuses what only operations may make.
+/// Validates and collects declared resources, rejecting volumes, revocable resources and dynamic
+/// reservations.
 fn declared(forms: Vec<ResourceForm>) -> Result<Resources, InvalidResources> {
     let mut resources = Resources::new();
     for form in forms {
@@ -266,7 +267,7 @@ fn declared(forms: Vec<ResourceForm>) -> Result<Resources, InvalidResources> {
         }
         let sum = sums.entry(&resource.name).or_default();
         *sum = sum.saturating_add(resource.value.as_scalar().unwrap_or_default());
-        // Whatever is made of it later fits a number of the wire, too.
+        // Bounding the sum ensures that anything derived from it also fits the wire's `f64`.
         if *sum > Scalar::MAX {
             return Err(InvalidResources::TooMuch { name: resource.name.to_string(), sum: *sum });
         }
@@ -274,10 +275,10 @@ fn declared(forms: Vec<ResourceForm>) -> Result<Resources, InvalidResources> {
     Ok(resources)
 }
 
-/// Reads `--attributes`: `rack:r1;zone:eu`; names may repeat.
+/// Parses `--attributes`: `rack:r1;zone:eu`. Names may repeat.
 ///
 /// # Errors
-/// Says what is wrong with the first bad one.
+/// Reports the first invalid attribute.
 pub fn attributes(text: &str) -> Result<Vec<Attribute>, InvalidAttributes> {
     text.split([';', '\n']).filter(|item| !item.is_empty()).map(attribute).collect()
 }
@@ -317,13 +318,13 @@ const UNITS: [(&[&str], u128); 8] = [
     (&["d", "days"], 86_400_000_000_000),
     (&["w", "weeks"], 604_800_000_000_000),
 ];
-/// Decimal places that are read; a nanosecond of the longest unit needs fewer.
+/// Maximum decimal places. This gives nanosecond precision even for weeks.
 const DECIMALS_MAX: usize = 15;
 
-/// Reads a duration: a decimal number and a unit, such as `1.5secs`.
+/// Parses a decimal number with a unit, such as `1.5secs`.
 ///
 /// # Errors
-/// On any other text, and past 2^64 nanoseconds.
+/// Fails on malformed input and on durations above 2^64 nanoseconds.
 pub fn duration(text: &str) -> Result<Duration, InvalidDuration> {
     duration_nanos(text.trim())
         .map(Duration::from_nanos)

@@ -1,4 +1,4 @@
-//! Texts of the command line, good and bad.
+//! Tests of valid and invalid flag values.
 
 use super::*;
 

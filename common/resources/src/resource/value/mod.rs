@@ -1,5 +1,4 @@
-//! Values of resources: fixed-point scalars, ranges, sets (spec §1.3).
-//! Must not know what a value is an amount of. Next: `resource.rs`.
+//! Resource values: fixed-point scalars, ranges (`ranges/`) and sets (`items.rs`).
 
 mod items;
 mod ranges;
@@ -19,10 +18,10 @@ pub use self::ranges::{Range, Ranges};
 pub struct Scalar(i64);
 
 impl Scalar {
-    /// Nothing.
+    /// The zero amount.
     pub const ZERO: Self = Self(0);
-    /// The most that a number of the wire or of a text may say: 2^53 thousandths, up to which a
-    /// double counts one by one (R05).
+    /// Maximum accepted input: 2^53 thousandths, up to which an `f64` represents every integer
+    /// (R05).
     pub const MAX: Self = Self(1 << 53);
 
     /// An amount of `milli` thousandths.
@@ -35,48 +34,45 @@ impl Scalar {
     pub const fn milli(self) -> i64 {
         self.0
     }
-    /// Rounds to the nearest thousandth, half away from zero (decisions A11). `None` for NaN,
-    /// the infinities and what is further from nothing than [`Self::MAX`].
+    /// Rounds to the nearest thousandth, half away from zero. Returns `None` for NaN and for
+    /// magnitudes above [`Self::MAX`].
     #[expect(
         clippy::float_arithmetic,
         clippy::cast_possible_truncation,
-        reason = "the one place where a number of the wire becomes fixed point; range checked"
+        reason = "the only conversion from a float to fixed point; the range is checked"
     )]
     #[must_use]
     pub fn from_f64(value: f64) -> Option<Self> {
         let milli = (value * 1000.0).round();
         (milli.abs() <= Self::MAX.0 as f64).then_some(Self(milli as i64))
     }
-    /// The nearest double: what the wire carries.
-    #[expect(
-        clippy::float_arithmetic,
-        reason = "the one place where fixed point becomes a number of the wire"
-    )]
+    /// Returns the nearest `f64`, for the wire format.
+    #[expect(clippy::float_arithmetic, reason = "the only conversion from fixed point to a float")]
     #[must_use]
     pub fn to_f64(self) -> f64 {
         self.0 as f64 / 1000.0
     }
-    /// The sum, `None` when it does not fit.
+    /// Adds, returning `None` on overflow.
     #[must_use]
     pub fn checked_add(self, other: Self) -> Option<Self> {
         self.0.checked_add(other.0).map(Self)
     }
-    /// The difference, `None` when it does not fit.
+    /// Subtracts, returning `None` on overflow.
     #[must_use]
     pub fn checked_sub(self, other: Self) -> Option<Self> {
         self.0.checked_sub(other.0).map(Self)
     }
-    /// The sum, or the nearest amount that fits.
+    /// Adds, saturating on overflow.
     #[must_use]
     pub const fn saturating_add(self, other: Self) -> Self {
         Self(self.0.saturating_add(other.0))
     }
-    /// The difference, or the nearest amount that fits.
+    /// Subtracts, saturating on overflow.
     #[must_use]
     pub const fn saturating_sub(self, other: Self) -> Self {
         Self(self.0.saturating_sub(other.0))
     }
-    /// Whether it is more than nothing.
+    /// Returns whether it is above zero.
     #[must_use]
     pub const fn is_positive(self) -> bool {
         self.0 > 0
@@ -104,7 +100,7 @@ impl fmt::Display for Scalar {
     }
 }
 
-/// The value of one resource: two words, whichever kind it is.
+/// The value of a resource. Every variant fits in 16 bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Value {
     /// An amount.
@@ -137,7 +133,7 @@ impl fmt::Display for ValueKind {
 }
 
 impl Value {
-    /// Which kind it is.
+    /// Returns the value's type.
     #[must_use]
     pub const fn kind(&self) -> ValueKind {
         match self {
@@ -146,7 +142,7 @@ impl Value {
             Self::Set(_) => ValueKind::Set,
         }
     }
-    /// Whether it holds nothing. Negative amounts count as nothing (spec §1.3).
+    /// Returns whether it is empty. Negative scalars count as empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         match self {
@@ -160,7 +156,7 @@ impl Value {
     pub fn is_negative(&self) -> bool {
         matches!(self, Self::Scalar(scalar) if *scalar < Scalar::ZERO)
     }
-    /// The amount, when it is one.
+    /// Returns the amount of a scalar value.
     #[must_use]
     pub const fn as_scalar(&self) -> Option<Scalar> {
         match self {
@@ -168,7 +164,7 @@ impl Value {
             Self::Ranges(_) | Self::Set(_) => None,
         }
     }
-    /// How much it is as a number: the amount, the count of numbers, the count of items.
+    /// Returns the scalar amount, or the number of elements in ranges or a set.
     #[must_use]
     pub fn quantity(&self) -> Scalar {
         let count = match self {
@@ -178,8 +174,7 @@ impl Value {
         };
         Scalar::from_milli(i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(1000))
     }
-    /// The sum; amounts saturate. A value of another kind adds nothing: callers compare
-    /// the kinds first.
+    /// Returns the sum, saturating. A value of a different type is ignored.
     #[must_use]
     pub fn add(&self, other: &Self) -> Self {
         match (self, other) {
@@ -189,7 +184,7 @@ impl Value {
             (Self::Scalar(_) | Self::Ranges(_) | Self::Set(_), _) => self.clone(),
         }
     }
-    /// What is left without `other`, possibly negative. A value of another kind takes nothing.
+    /// Returns the difference, which may be negative. A value of a different type is ignored.
     #[must_use]
     pub fn subtract(&self, other: &Self) -> Self {
         match (self, other) {

@@ -46,7 +46,7 @@ struct Chunks {
 }
 
 impl Ranges {
-    /// Sorts, and joins what overlaps or touches. Inverted intervals hold no number and vanish.
+    /// Sorts the intervals and joins those that overlap or touch. Drops inverted intervals.
     #[must_use]
     pub fn from_unsorted(mut ranges: Vec<Range>) -> Self {
         ranges.retain(|range| range.begin <= range.end);
@@ -82,7 +82,7 @@ impl Ranges {
         self.len() == 0
     }
 
-    /// How many numbers it holds; `u64::MAX` when there are more.
+    /// Returns the number of elements, saturating at `u64::MAX`.
     #[must_use]
     pub fn count(&self) -> u64 {
         let numbers = match &*self.0 {
