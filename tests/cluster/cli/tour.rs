@@ -1,6 +1,6 @@
-//! The tour of the guide, replayed: each command of the page in its order, by a shell, against a
-//! fresh cluster. What the page shows below a command must come, but for times and versions. Ids
-//! are other ones, and the same ones wherever the page has the same.
+//! Replays the commands of `docs/getting-started.md` in a shell against a fresh cluster. Their
+//! output must match the page, apart from times and versions. Ids may differ, but must map one to
+//! one.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -14,42 +14,42 @@ use regex::{Captures, Regex};
 
 use crate::support::harness::{Dev, free_port, without_flags};
 
-/// Ports on the page: of masters, of agents, between masters.
+/// The master, agent and peer ports that the page uses.
 const PORTS: [u16; 10] = [5050, 5051, 5052, 5053, 5061, 5062, 6050, 6051, 6052, 6053];
-/// The page speaks to whoever leads: a busy machine must not change that.
+/// The page sends commands to one leader, so a busy machine must not cause an election.
 const ELECTION_TIMEOUT: &str = "2s";
-/// Seconds after which a shell is ended, with all that it started: the page has loops that wait.
+/// Time limit for the shell and its children, because the page has polling loops.
 const SHELL_SECONDS_MAX: &str = "300";
 
-/// What is different each time, and what is compared in its place.
+/// Patterns for output that varies between runs, and their replacements.
 const PASSING: [(&str, &str); 8] = [
     (r"entry \d+", "entry INDEX"),
     (r"date: .*", "date: DATE"),
     (r#"etag: "\d+""#, "etag: VERSION"),
     (r"agent\d/", "agentN/"),
-    // Any of the masters may lead.
+    // Any master may be the leader.
     (r"127\.0\.0\.1:505\d", "MASTER"),
     (r"(?m)^(\d) +(?:leader|follower) +MASTER +\d+ +\d+ +[0-9a-f]{12}$", "$1 ROLE MASTER"),
-    // Not every jq keeps it.
+    // Some versions of jq drop the `.0`.
     (r":(\d+)\.0\b", ":$1"),
-    // As wide as what stands in the column.
+    // Column widths depend on their content.
     (r" {2,}", "  "),
 ];
 
 /// Ids of agents, reservations and operations.
 const IDS: &str = r"[a-z2-7]{19}-S\d+|rsv-[0-9a-f]{24}|\b\d+-\d+\b";
 
-/// What a shell prints when a command has ended.
+/// Marker that the shell prints after each command.
 const END: &str = "--- the command has ended";
 
-/// A command of the page, and what stands below it.
+/// A command on the page and its expected output.
 #[derive(Debug, PartialEq, Eq)]
 struct Step {
     command: String,
     promised: String,
 }
 
-/// All commands of a page. One goes on over several lines while a quote is open.
+/// Extracts the commands of a page. A command continues on the next line while a quote is open.
 fn steps(page: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     let blocks = page.split("```").skip(1).step_by(2);
@@ -67,12 +67,12 @@ fn steps(page: &str) -> Vec<Step> {
     steps
 }
 
-/// What a page says, beside what a cluster says.
+/// Compares the output on the page with the cluster's.
 struct Comparison {
     port: u16,
     passing: Vec<(Regex, &'static str)>,
     ids: Regex,
-    /// Ids of the cluster by those of the page.
+    /// Maps ids on the page to ids in the cluster.
     known: BTreeMap<String, String>,
 }
 
@@ -83,7 +83,7 @@ impl Comparison {
         Self { port, passing: passing.into(), ids, known: BTreeMap::new() }
     }
 
-    /// Pairs of an address on the page and one of the cluster.
+    /// Returns pairs of an address on the page and the matching address in the cluster.
     fn addresses(&self) -> impl Iterator<Item = (String, String)> + use<> {
         let port = self.port;
         let pair = move |page: u16| {
@@ -92,13 +92,13 @@ impl Comparison {
         PORTS.into_iter().map(pair)
     }
 
-    /// A command of the page, as it is for this cluster.
+    /// Rewrites a command from the page with this cluster's ids and addresses.
     fn here(&self, command: &str) -> String {
         let command = self.with_known_ids(command);
         self.addresses().fold(command, |command, (page, here)| command.replace(&page, &here))
     }
 
-    /// Whether a command said what the page promises. Takes new ids as they come.
+    /// Asserts that a command's output matches the page, and records new id mappings.
     fn check(&mut self, step: &Step, said: &str) {
         let said =
             self.addresses().fold(said.to_owned(), |said, (page, here)| said.replace(&here, &page));
@@ -132,7 +132,7 @@ struct Shell {
 }
 
 impl Shell {
-    /// In a folder, where the program is called `holdfast`, as on the page.
+    /// Starts a shell in `folder`, with the built binary on its `PATH` as `holdfast`.
     fn start(folder: &Path, port: u16) -> Self {
         let programs = folder.join("bin");
         fs::create_dir(&programs).unwrap();
@@ -155,7 +155,7 @@ impl Shell {
         shell
     }
 
-    /// What a command prints.
+    /// Runs a command and returns its output.
     fn run(&mut self, command: &str) -> String {
         writeln!(self.input, "{command}\nprintf '\\n%s\\n' '{END}'").unwrap();
         let mut said = String::new();
@@ -173,8 +173,8 @@ impl Shell {
     }
 }
 
-/// Replays a part of the page, with its first port at `port`. Only where its tools are installed;
-/// without them a run says so in one line.
+/// Replays one section of the page, with `port` as the first port. Skips the test if a required
+/// tool is missing.
 fn replay(heading: &str, folder: &Path, port: u16) {
     for tool in ["bash", "curl", "jq", "openssl"] {
         if let Err(error) = Command::new(tool).arg("--version").output() {
@@ -182,9 +182,9 @@ fn replay(heading: &str, folder: &Path, port: u16) {
             return;
         }
     }
-    let page = include_str!("../../../docs/tour.md");
+    let page = include_str!("../../../docs/getting-started.md");
     let steps = steps(page.split("\n## ").find(|part| part.starts_with(heading)).unwrap());
-    assert!(steps.len() > 10, "the commands are not where this test looks: {steps:#?}");
+    assert!(steps.len() > 10, "too few commands in this section: {steps:#?}");
     let mut shell = Shell::start(folder, port);
     let mut comparison = Comparison::new(port);
     for step in &steps {
@@ -200,7 +200,7 @@ async fn the_tour_with_curl_is_true() {
         Dev::start_with(3, 2, &[&format!("--master-flag=election-timeout={ELECTION_TIMEOUT}")]);
     let folder = tempfile::tempdir().unwrap();
     symlink(dev.dir(), folder.path().join("holdfast-dev")).unwrap();
-    replay("With curl", folder.path(), dev.port);
+    replay("Reservations and volumes", folder.path(), dev.port);
 }
 
 #[test]
