@@ -1,5 +1,4 @@
-//! Flags of `holdfast master`: what parses, what a master makes of it, and the one line that a
-//! mistake gives.
+//! Tests the flags of `holdfast master`: parsing, defaults and error messages.
 
 use clap::Parser;
 use master::config::{Config, Flags};
@@ -196,8 +195,8 @@ fn access_control_lists_come_inline_or_from_a_file() {
     }
 }
 
-/// Lists are read once: a file that is broken or gone later changes nothing, and one that is
-/// broken at the start lets nobody in.
+/// ACLs are read once. An invalid file prevents startup, and later changes to the file have no
+/// effect.
 #[test]
 fn z02_a_broken_list_stops_the_start_and_nothing_later() {
     let folder = tempfile::tempdir().unwrap();
@@ -207,7 +206,10 @@ fn z02_a_broken_list_stops_the_start_and_nothing_later() {
     let started = config(&["--acls", file.to_str().unwrap()]).unwrap();
     std::fs::write(&file, "{broken").unwrap();
     let register = master::auth::Action::RegisterAgent;
-    assert!(!started.authorizer.may(None, register, None), "the lists of the start hold");
+    assert!(
+        !started.authorizer.may(None, register, None),
+        "the ACLs loaded at startup still apply"
+    );
     check_refused(&["--acls", file.to_str().unwrap()], "expected a JSON object");
     std::fs::write(
         &file,

@@ -1,10 +1,10 @@
-//! How long a framework waits: from its ACCEPT (RESERVE, CREATE and LAUNCH of `true` on the new
-//! volume) to TASK_FINISHED, and from the registration of an agent to the first offer of it. On a
-//! local cluster of the built program, with an allocation interval of its own.
+//! Measures two latencies that a framework sees on a local cluster: from an ACCEPT (RESERVE, CREATE
+//! and LAUNCH of `true` on the new volume) to TASK_FINISHED, and from the start of an agent to its
+//! first offer.
 //!
-//! `cargo bench --bench launch`
-#![expect(clippy::unwrap_used, reason = "a measurement that cannot go on has failed")]
-#![expect(clippy::print_stdout, reason = "a benchmark prints")]
+//! Run with `cargo bench --bench launch`.
+#![expect(clippy::unwrap_used, reason = "any error should abort the benchmark")]
+#![expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -17,13 +17,13 @@ use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member};
 use serde_json::{Value, json};
 
-/// Launches measured.
+/// Number of launches to measure.
 const ROUNDS: usize = 200;
 
-/// Agents started anew and measured.
+/// Number of agent restarts to measure.
 const STARTS: usize = 10;
 
-/// What the masters are given as `--allocation-interval`, in milliseconds.
+/// The masters' `--allocation-interval`, in milliseconds.
 const INTERVAL_MS: u128 = 200;
 
 const ROLE: &str = "bench";
@@ -48,12 +48,12 @@ impl Framework {
                 return Self { client, stream, id };
             }
         }
-        panic!("no master takes SUBSCRIBE");
+        panic!("no master accepted SUBSCRIBE");
     }
 
     async fn next(&mut self, wanted: impl Fn(&Value) -> bool) -> Value {
         loop {
-            let event = self.stream.next().await.unwrap().expect("the stream lives");
+            let event = self.stream.next().await.unwrap().expect("the stream is open");
             if wanted(&event) {
                 return event;
             }
@@ -79,7 +79,7 @@ impl Framework {
         self.call("ACCEPT", "accept", body).await;
     }
 
-    /// One launch on a new volume; gives the time to TASK_FINISHED, and puts all back.
+    /// Launches a task on a new volume, releases the volume, and returns the time to TASK_FINISHED.
     async fn launch(&mut self, round: usize) -> Duration {
         let offer = self.offer().await;
         let disk = json!({"name": "disk", "type": "SCALAR", "scalar": {"value": 8.0},
@@ -169,7 +169,8 @@ fn show(what: &str, mut times: Vec<Duration>) {
     );
 }
 
-/// From the start of the agent's process to the first offer of it: registration lies in between.
+/// Measures the time from the start of the agent process to its first offer, including
+/// registration.
 async fn first_offers(cluster: &mut Cluster, framework: &mut Framework) -> Vec<Duration> {
     let mut times = Vec::new();
     for _ in 0..STARTS {

@@ -1,9 +1,13 @@
-//! The product as its users meet it: real processes of the built program, the public API, the
-//! files on disk. Each test owns a cluster, its ports and its folder.
+//! End-to-end tests with real `holdfast` processes, the public API and files on disk. Each test has
+//! its own cluster, ports and directory.
 //!
-//! Reading order: [`harness`], [`ask`], [`scheduler`], [`load`], then the tests by what they are
-//! about.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+//! - `support/`: the cluster harness and test clients
+//! - `agents/`: agent identity, volumes and tasks
+//! - `api/`: the HTTP API, security and `zk://`
+//! - `cli/`: the command line, drills and benchmarks
+//! - `masters/`: consensus, membership, backup and recovery
+//! - `field_reports/`: regression tests for the problems in `tests/field-reports.md`
+#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod agents;
 mod api;

@@ -1,19 +1,17 @@
 #!/usr/bin/env python3
-"""Runs every black-box case that can pass so far, and counts the others by what they wait for.
+"""Runs all black-box conformance cases except those listed as waiting.
 
 check.py [--jobs N] [--waiting] [--out report.json] [FOLDER]
 
-FOLDER holds scenarios.yaml and validation.json (default: ../data/conformance). A unit is one
-thing that passes or fails: a scenario in one variant (`rse-007/v1`), one side of a validation
-case (`val-re-005/operator`), or a whole case (`val-ht-001`). `waits.txt` names the units that
-wait for something that is not built yet; they are counted by that, never dropped. In another
-FOLDER, whose cases the list cannot know, whatever subscribes a framework waits too. `--waiting`
-runs exactly those that wait instead, to find lines of the list that are no longer true.
-`../conformance-deviations.md` names the units that are answered differently on purpose.
+FOLDER contains scenarios.yaml and validation.json (default: ../data/conformance). A unit passes or
+fails as a whole: one variant of a scenario (`rse-007/v1`), one side of a validation case
+(`val-re-005/operator`), or a whole case (`val-ht-001`). `waits.txt` lists the units that need an
+unimplemented feature; they are counted by feature. With another FOLDER, every unit that subscribes
+a framework also counts as waiting. `--waiting` runs only the waiting units, to find outdated
+entries. `../conformance-deviations.md` lists the intentional differences.
 
-Ends with one line: `conformance: N passed, N failed, N deviate, N skipped, N wait (…)`. Exit 1 on
-a failure, on a line of a list that is not true, or with nothing run. `run.py` beside it runs
-single cases by name.
+The last line is `conformance: N passed, N failed, N deviate, N skipped, N wait (…)`. Exits with 1
+if a unit fails, a list has an outdated entry, or nothing ran. `run.py` runs single cases by name.
 """
 import argparse
 import collections
@@ -43,13 +41,13 @@ SCENARIO_SECONDS = 60
 INTERVAL = "1s"
 SHARE_MAX = 8
 PORT_FIRST, PORT_COUNT = 11000, 19000
-# Most of a case is waiting for processes, so that more of them than processors run at a time.
+# Cases mostly wait for processes, so run more of them at once than there are CPUs.
 JOBS_PER_PROCESSOR = 3
 
 
 class Unit:
-    """One thing to run. `kind` is `scenario` or `validation`; `names` are what the list may call
-    it by: its own name, its case, its group, and its group on that side."""
+    """One runnable test. `kind` is `scenario` or `validation`. `names` are the keys that match it
+    in a list: its own name, its case, its group, and its group's side."""
 
     def __init__(self, kind, name, group, case, variant=None):
         self.kind, self.name, self.group, self.case, self.variant = kind, name, group, case, variant
@@ -57,7 +55,7 @@ class Unit:
         self.names = [name, case["id"], group] + [group + "/" + s for s in side]
 
     def subscribes(self):
-        """Whether a framework is part of it."""
+        """Returns whether the unit uses a framework."""
         if self.kind == "scenario":
             return any("framework" in step for step in self.case["steps"])
         request = self.case.get("request", {})
@@ -96,7 +94,7 @@ def validation_units(path):
 
 
 def read_waits(path):
-    """`NAME: what it waits for` per line; what follows `#` is a comment."""
+    """Parses lines of the form `NAME: reason`. `#` starts a comment."""
     waits = {}
     with open(path) as file:
         for number, line in enumerate(file, 1):
@@ -110,14 +108,14 @@ def read_waits(path):
 
 
 def read_deviations(path):
-    """The names in the first column of the table."""
+    """Returns the names in the first column of the table."""
     with open(path) as file:
         rows = (re.match(r"\|\s*`?([a-z]+-[\w/-]*\d[\w/-]*)`?\s*\|", line) for line in file)
         return {row.group(1) for row in rows if row}
 
 
 def assign(units, waits, is_foreign):
-    """-> (units that run, [(unit, reason)] that wait, lines that name nothing)"""
+    """Returns (units to run, [(waiting unit, reason)], list entries that match no unit)."""
     run, waiting, used = [], [], set()
     for unit in units:
         name = next((name for name in unit.names if name in waits), None)
@@ -139,7 +137,7 @@ def run_scenario(unit, base):
 
 
 def run_validation(units, base):
-    """One worker's share: cases that want the same cluster share it."""
+    """Runs one worker's batch. Cases with the same configuration share a cluster."""
     results = []
 
     def report(name, group, status, reason, seconds):
@@ -166,8 +164,8 @@ def work(job):
 
 
 def jobs_of(units, base):
-    """Scenarios one by one; validation cases in short shares of one group and one set of access
-    rules, so that they share clusters. The longest come first."""
+    """Splits the units into batches, longest first. Each scenario is its own batch. Validation
+    cases are batched by group and ACLs, so that they can share a cluster."""
     by_cluster = collections.defaultdict(list)
     for unit in units:
         if unit.kind == "validation":
@@ -189,7 +187,7 @@ def execute(units, base, workers):
 
 
 def judge(results, deviations):
-    """Turns the failure of a unit that deviates into `deviate`, and its passing into a failure."""
+    """Reports a listed deviation as `deviate` if it fails, and as a failure if it passes."""
     for name, group, status, reason, seconds in results:
         if deviations & {name, name.split("/")[0]}:
             if status == "failed":

@@ -1,13 +1,12 @@
-//! Black-box conformance: runs `check.py` beside this file against the built program and fails
-//! when a case fails. Owns no case; what waits for later is named in `waits.txt`. Without python3
-//! or PyYAML the test is skipped.
+//! Runs the black-box conformance cases (`check.py`) against the built binary. `waits.txt` lists
+//! the cases that are not expected to pass yet. The test is skipped without python3 or PyYAML.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/conformance");
 
-/// What python3 says when it cannot run the cases.
+/// Returns the reason why python3 cannot run the cases, if any.
 fn obstacle() -> Option<String> {
     let check = Command::new("python3").args(["-c", "import yaml"]).output();
     match check {
@@ -29,7 +28,7 @@ fn black_box_cases() {
     let mut command = Command::new("python3");
     command.arg("-u").arg("check.py").current_dir(FOLDER);
     if let Some(cases) = std::env::var_os("HOLDFAST_CONFORMANCE") {
-        // A relative folder is meant from the workspace.
+        // A relative path is resolved against the workspace root.
         command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(cases));
     }
     command.env("HOLDFAST_BIN", env!("CARGO_BIN_EXE_holdfast"));

@@ -1,5 +1,5 @@
-//! What goes wrong in one simulation, how often, and to how large a cluster. Each seed draws a
-//! few kinds of faults: with all of them at once, none would get far.
+//! Derives the cluster size and the kinds and rate of faults from a seed. Each seed uses only a few
+//! kinds, because the cluster would make no progress under all of them at once.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -8,69 +8,70 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng, SeedableRng};
 
-/// The slowest links between masters that the default flags support.
+/// The longest round trip time between masters that the default flags support.
 const ROUND_TRIP_MAX_MS: u64 = 250;
 
-/// How many machines there are of each kind. One more is there to become a master.
+/// The number of machines of each kind. One spare master machine exists in addition.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Size {
-    /// Of the first members.
+    /// Masters in the initial membership.
     pub(crate) masters: u64,
     pub(crate) agents: u64,
     pub(crate) operators: u64,
     pub(crate) schedulers: u64,
 }
 
-/// One kind of fault. Those of masters mostly meet the leader.
+/// A kind of fault. Master faults usually hit the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The power of a master's machine fails between two steps.
+    /// A master loses power between two simulation steps.
     MasterDark,
-    /// The same in the middle of a write.
+    /// A master loses power in the middle of a write.
     MasterTrips,
-    /// A master is killed; its machine lives.
+    /// A master process is killed; its machine stays up.
     MasterKilled,
-    /// The power of all masters fails at once.
+    /// All masters lose power at once.
     AllMastersDark,
-    /// That of all but one: what it was asked last stays in its log alone. Only where faults last.
+    /// All masters but one lose power, so its latest entries exist only in its own log. Used only
+    /// in profiles with long faults.
     FollowersDark,
-    /// A master and its peers do not hear each other.
+    /// A master is partitioned from its peers in both directions.
     MasterAlone,
-    /// A master hears its peers, and they do not hear it.
+    /// A master's messages to its peers are dropped.
     MasterMute,
-    /// A master does not hear its peers, and they hear it.
+    /// The peers' messages to a master are dropped.
     MasterDeaf,
-    /// A master reaches nobody at all.
+    /// A master is partitioned from its peers, the agents and the clients.
     MasterGone,
-    /// A master stands still with all its connections open.
+    /// A master is paused with all its connections open.
     MasterStopped,
-    /// What a master says arrives much later.
+    /// The links between a master and its peers get high latency.
     MasterLate,
-    /// The leader gets its followers' acknowledgements only after a successor has taken over, and
-    /// in any order.
+    /// The leader receives its followers' acknowledgements out of order, and only after a successor
+    /// has been elected.
     LateAcks,
     /// Of five masters, one reaches a connected majority only through one of its members.
     Bridge,
     /// A master's clock jumps.
     ClockJumps,
-    /// Connections between masters break, whoever asks whether a leader lives is told anything,
-    /// and one master hears nothing of that.
+    /// Connections between masters are reset, leader liveness probes return random results, and one
+    /// master is partitioned from its peers.
     Rumours,
-    /// The leader hands its office over.
+    /// The leader transfers leadership.
     Handover,
-    /// Another machine takes a master's place, once.
+    /// The spare machine replaces a master. Happens at most once per run.
     MasterReplaced,
-    /// The power of an agent's machine fails between two steps.
+    /// An agent loses power between two simulation steps.
     AgentDark,
-    /// The same in the middle of a checkpoint.
+    /// An agent loses power while it writes a checkpoint.
     AgentTrips,
-    /// An agent is killed; its machine lives.
+    /// An agent process is killed; its machine stays up.
     AgentKilled,
-    /// An agent and one master do not hear each other.
+    /// An agent is partitioned from one master.
     AgentApart,
-    /// An agent reaches no master.
+    /// An agent is partitioned from all masters.
     AgentGone,
-    /// An agent starts with an old copy of its disk, until somebody puts the right one back.
+    /// An agent restarts with an old copy of its disk, and later gets its current disk back.
     AgentRestored,
 }
 
@@ -99,22 +100,23 @@ impl Fault {
     ];
 }
 
-/// A moment that a fault waits for: mostly the power fails, every other time that it comes.
+/// A condition that triggers a fault. Most triggers cause a power cut, with probability one half.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Ambush {
-    /// A master's, when it has just entered a term.
+    /// Cuts power to a master that has just entered a new term.
     Voter,
-    /// An agent's, when it has just removed a directory.
+    /// Cuts power to an agent that has just removed a volume directory.
     Removal,
-    /// The leader's, while the report of a failed order is on its way into the log.
+    /// Cuts power to the leader while the report of a failed order is being committed.
     Report,
-    /// An agent's, while two masters believe that they lead; and connections to them break.
+    /// While two masters act as leader, resets connections to them and cuts power to an agent.
     Rivals,
-    /// No power fails: the leader turns deaf with entries on their way.
+    /// Drops the leader's inbound messages while it has uncommitted entries. No power cut.
     Proposal,
 }
 
-/// A network under which the cluster must keep serving. It is checked before other faults begin.
+/// A network condition under which the cluster must keep serving. It is tested before other faults
+/// begin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Trial {
     /// [`Fault::Bridge`] at the leader, with or without load.
@@ -123,31 +125,31 @@ pub(crate) enum Trial {
     SlowLinks { round_trip_ms: u64 },
 }
 
-/// The weather of one simulation.
+/// The cluster size and fault schedule of one run.
 #[derive(Debug, Clone)]
 pub(crate) struct Climate {
     pub(crate) size: Size,
-    /// How long things go wrong.
+    /// Length of the fault phase.
     pub(crate) lasts: Duration,
-    /// Milliseconds from one fault to the next.
+    /// Interval between faults, in milliseconds.
     pub(crate) every_ms: Range<u64>,
-    /// Milliseconds that one lasts.
+    /// Duration of one fault, in milliseconds.
     pub(crate) each_ms: Range<u64>,
     pub(crate) faults: Vec<Fault>,
     pub(crate) ambush: Option<Ambush>,
     pub(crate) trial: Option<Trial>,
-    /// Whether agents fail to make some volumes.
+    /// Whether some volume creations fail for lack of disk space.
     pub(crate) is_short_of_room: bool,
 }
 
 impl Climate {
-    /// The weather of a seed.
+    /// Derives the profile from `seed`.
     pub(crate) fn of(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x000c_11ba_7e00);
         let count = random.random_range(3..8);
         let mut faults: Vec<Fault> =
             Fault::ALL.choose_multiple(&mut random, count).copied().collect();
-        // Without it nothing that must be durable is ever put to the test.
+        // Every profile needs a power cut, or durability would go untested.
         faults.push(*[Fault::MasterDark, Fault::MasterTrips].choose(&mut random).unwrap());
         let ambushes = [Ambush::Voter, Ambush::Removal, Ambush::Report, Ambush::Rivals];
         let ambush = ambushes.choose(&mut random).copied().filter(|_| random.random_bool(0.5));
@@ -170,18 +172,18 @@ impl Climate {
             trial: None,
             is_short_of_room: random.random_bool(0.5) || matches!(ambush, Some(Ambush::Report)),
         };
-        // Some faults outlast the time for which a master keeps a caller waiting.
+        // Some faults last longer than a master keeps a request waiting for a quorum.
         if random.random_ratio(1, 16) {
             climate.faults.extend([Fault::FollowersDark; 4]);
             (climate.lasts, climate.each_ms) = (climate.lasts * 2, 5_500..7_000);
         } else if random.random_ratio(1, 16) {
-            // Few other faults, so that the deaf one lives to answer.
+            // Keep other faults rare, so that the partitioned leader survives to respond.
             (climate.ambush, climate.size.operators) = (Some(Ambush::Proposal), 4);
             (climate.lasts, climate.every_ms) = (climate.lasts * 2, 6_000..12_000);
         } else {
             climate.vary_network(&mut random);
         }
-        // Two, so that one is waiting for the volume that the other gives up.
+        // Use two schedulers, so that one is waiting for the volume that the other releases.
         climate.size.schedulers = if random.random_ratio(1, 3) { 2 } else { 0 };
         climate
     }

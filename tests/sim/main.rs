@@ -1,35 +1,38 @@
-//! Whole clusters in a simulated world: the shipped masters with their consensus and public port,
-//! and the shipped agents' core, session and checkpoint, over simulated sockets, disks that forget
-//! what was not synced, and clocks that are wrong. Everything follows from a seed.
+//! Deterministic simulation of whole clusters. The real masters (consensus and public port) and the
+//! real agent core, session and checkpoint run over simulated sockets, disks that lose unsynced
+//! writes, and skewed clocks. A seed determines the whole run.
 //!
-//! `SIM_SEEDS=1000 cargo test --profile sim --test sim -- --exact storms --nocapture` runs as many
-//! seeds as one likes, `SIM_JOBS=2` two at a time, `SIM_FIRST=5000` others. A seed that fails says
-//! how it is run again, and gets a line in `corpus.txt`.
+//! `SIM_SEEDS=1000 cargo test --profile sim --test sim -- --exact storms --nocapture` runs 1,000
+//! seeds. `SIM_JOBS=2` runs two at a time, and `SIM_FIRST=5000` sets the first seed. A failing seed
+//! prints the command that replays it; add that seed to `corpus.txt`.
 //!
-//! Reading order: `climate.rs` (what goes wrong), `world.rs` (the machines and time), `master.rs`
-//! with `acks.rs`, `agent.rs` with `processes.rs`, `operator.rs` with `plot.rs` and `wire.rs`, and
-//! `scheduler.rs` (who asks for what), `witness.rs`, `probe.rs`, `notes.rs` and `checks.rs` (what
-//! must hold), `seeds.rs` (one process each).
+//! - `fault_profile.rs`: the cluster size and the faults that a seed selects
+//! - `world/`: the simulation loop and fault injection
+//! - `nodes/`: simulated master and agent machines
+//! - `clients/`: operators, schedulers and probes that generate load
+//! - `observations.rs`, `checks/`: the invariants
+//! - `seeds.rs`: runs each seed in its own process
+//! - `planted/`: deliberate bugs that the simulation must detect
 #![allow(
     clippy::unwrap_used,
     clippy::print_stdout,
-    reason = "an assumption that fails ends the test, and processes tell each other what they saw"
+    reason = "a failed unwrap fails the test, and child processes report through stdout"
 )]
 
 mod checks;
 mod clients;
-#[allow(dead_code, reason = "shared with the simulation of consensus alone")]
+#[allow(dead_code, reason = "shared with the Raft simulation")]
 #[path = "../../raft/tests/support/disk.rs"]
 mod disk;
 mod fault_profile;
-#[allow(dead_code, reason = "shared with the simulation of consensus alone")]
+#[allow(dead_code, reason = "shared with the Raft simulation")]
 #[path = "../../raft/tests/support/faulty.rs"]
 mod faulty;
 #[path = "../../raft/tests/sim/network.rs"]
 mod network;
 mod nodes;
 mod observations;
-#[allow(dead_code, reason = "shared with the simulation of consensus alone")]
+#[allow(dead_code, reason = "shared with the Raft simulation")]
 #[path = "../../raft/tests/support/recorder.rs"]
 mod recorder;
 mod seeds;
@@ -43,24 +46,24 @@ use rustix::time::{ClockId, clock_gettime};
 use fault_profile::Climate;
 use world::World;
 
-/// As in the shipped program.
+/// The same allocator as the `holdfast` binary.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// Seeds that every seed's test runs when nobody asks for more.
+/// Number of seeds that `storms` runs unless `SIM_SEEDS` is set.
 const SEEDS: u64 = 6;
 
 fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
-/// Processor time of this process so far.
+/// Returns the CPU time that this process has used.
 fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap())
 }
 
-/// Runs the seed that the environment names, seed 1 without one, and prints its trace.
+/// Runs the seed in `SIM_SEED` (default 1) and prints its trace.
 #[test]
 fn replay() {
     let seed = number(seeds::SEED, 1);
@@ -72,12 +75,12 @@ fn replay() {
         println!("trace {line}");
     }
     if let Err(broken) = ended {
-        panic!("broken: {broken}");
+        panic!("invariant violated: {broken}");
     }
     seeds::say_kept(world.elapsed(), processor_time());
 }
 
-/// A few seeds in every test run, and as many as one likes.
+/// Runs `SIM_SEEDS` seeds, starting at `SIM_FIRST`.
 #[test]
 fn storms() {
     let first = number("SIM_FIRST", 1);
@@ -86,7 +89,7 @@ fn storms() {
     seeds::assert_kept(&ended);
 }
 
-/// Every seed that ever failed keeps all promises now.
+/// Checks that every seed that once failed still passes.
 #[test]
 fn corpus() {
     let lines = include_str!("corpus.txt").lines().filter(|line| !line.starts_with('#'));
@@ -94,8 +97,8 @@ fn corpus() {
     seeds::assert_kept(&seeds::run(seeds, 1));
 }
 
-/// The same seed in two processes leaves the same trace: no clock, hash order, thread or foreign
-/// random number decides anything.
+/// Checks that a seed produces the same trace in two processes, so that no real clock, hash order,
+/// thread or unseeded random number affects a run.
 #[test]
 fn same_seed_same_trace() {
     let first = number("SIM_FIRST", 1);

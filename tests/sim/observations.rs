@@ -1,5 +1,5 @@
-//! What the simulation was told: by agents of what is on their disks, by operators of what they
-//! were answered. What contradicts itself is broken at once.
+//! Records what agents have made durable and which operations the masters have accepted. Invariants
+//! on a single agent are checked as each event is recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,70 +10,70 @@ use resources::types::id::{OperationId, Seq, Term};
 use crate::checks::Broken;
 use crate::clients::leadership_probe::Rivals;
 
-/// A volume directory that an agent took away.
+/// A volume directory that an agent removed.
 #[derive(Debug, Clone)]
 pub(crate) struct Removal {
-    /// On which machine.
+    /// The agent's machine number.
     pub(crate) agent: u64,
-    /// Role and id.
+    /// The volume, as `role/id`.
     pub(crate) volume: String,
-    /// The last order that had ended there by then: it names the batch in hand.
+    /// The last order that the agent had completed. It identifies the batch that was running.
     pub(crate) after: Seq,
 }
 
-/// One agent's disk, as far as it was told.
+/// The observed durable state of one agent.
 #[derive(Debug, Default)]
 struct AgentNotes {
     fence: Option<Fence>,
     ended: BTreeMap<Seq, OperationId>,
-    /// The last order that it has reported.
+    /// The last order that the agent has reported.
     reported: Option<Seq>,
-    /// Whether an old copy stands in its place.
+    /// Whether the agent is running on an old copy of its disk.
     is_restored: bool,
 }
 
-/// Everything that was told.
+/// Everything observed during a run.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     agents: BTreeMap<u64, AgentNotes>,
-    /// Volume directories that are gone.
+    /// Removed volume directories.
     pub(crate) removals: Vec<Removal>,
-    /// Volumes that agents had no room for.
+    /// Number of volume creations that failed for lack of space.
     pub(crate) failures: usize,
-    /// Who believes to lead just now, if two do.
+    /// The two masters that currently act as leader, if there are two.
     pub(crate) rivals: Option<Rivals>,
-    /// Whether the witness has put a question to a deposed leader since this was last cleared.
+    /// Whether the leadership probe has queried a deposed leader since this flag was cleared.
     pub(crate) is_deposed_asked: bool,
-    /// Operations that operators were promised.
+    /// Operations that a master acknowledged to an operator.
     pub(crate) accepted: BTreeSet<OperationId>,
-    /// The first promise that was seen to be broken.
+    /// The first invariant violation.
     pub(crate) broken: Option<Broken>,
 }
 
 impl Notes {
-    /// An old copy stands in the place of an agent's disk, or does no longer.
+    /// Records whether an agent is running on an old copy of its disk.
     pub(crate) fn set_restored(&mut self, agent: u64, is_restored: bool) {
         self.agents.entry(agent).or_default().is_restored = is_restored;
     }
 
-    /// Whether an old copy stands in the place of an agent's disk.
+    /// Returns whether an agent is running on an old copy of its disk.
     pub(crate) fn is_restored(&self, agent: u64) -> bool {
         self.agents.get(&agent).is_some_and(|notes| notes.is_restored)
     }
 
-    /// The last order that ended on an agent's disk.
+    /// Returns the last order that an agent has durably completed.
     pub(crate) fn last_ended(&self, agent: u64) -> Seq {
         let notes = self.agents.get(&agent);
         let last = notes.and_then(|notes| notes.ended.last_key_value());
         last.map_or(Seq(0), |(seq, _)| *seq)
     }
 
-    /// The last term that an agent has obeyed.
+    /// Returns the term of an agent's stored fence.
     pub(crate) fn obeyed(&self, agent: u64) -> Option<Term> {
         Some(self.agents.get(&agent)?.fence.as_ref()?.term)
     }
 
-    /// These ends of orders stand on an agent's disk at its start.
+    /// Records the completed orders found on an agent's disk at startup.
     pub(crate) fn found(&mut self, agent: u64, ends: Vec<(Seq, OperationId)>) {
         let notes = self.agents.entry(agent).or_default();
         for (seq, operation_id) in ends {
@@ -81,7 +81,7 @@ impl Notes {
         }
     }
 
-    /// Something is durable on an agent.
+    /// Records an agent's event and checks it against the earlier ones.
     pub(crate) fn agent_told(&mut self, agent: u64, told: Told) {
         let outcome = match told {
             Told::Registered | Told::Lost => Ok(()),
@@ -100,23 +100,23 @@ impl Notes {
         }
     }
 
-    /// An agent that obeyed a leader obeys no earlier one, not even after a power cut: two leaders
-    /// that both give orders would number them alike (architecture §4, *Fence*).
+    /// Checks that an agent's fence never decreases, even across a power cut. Two leaders that
+    /// could both send orders would assign the same sequence numbers.
     fn fence_never_falls(&mut self, agent: u64, fence: Fence) -> Result<(), Broken> {
         let notes = self.agents.entry(agent).or_default();
         if notes.is_restored {
-            // A copy knows no better.
+            // An old disk copy legitimately holds an old fence.
             return Ok(());
         }
         if let Some(known) = notes.fence.as_ref().filter(|known| **known > fence) {
-            return Err(format!("agent {agent} obeyed {known}, and then {fence}"));
+            return Err(format!("agent {agent} lowered its fence from {known} to {fence}"));
         }
         notes.fence = Some(fence);
         Ok(())
     }
 
-    /// No order is carried out twice, and no number stands for two operations: a second DESTROY
-    /// could take the directory of a volume made since (architecture §4, *Sequence numbers*).
+    /// Checks that no order runs twice and that no sequence number is used for two operations. A
+    /// repeated DESTROY could remove the directory of a volume that was created since.
     fn order_ends_once(&mut self, agent: u64, end: Settled) -> Result<(), Broken> {
         let notes = self.agents.entry(agent).or_default();
         if notes.is_restored {
@@ -128,15 +128,15 @@ impl Notes {
         match known {
             None => Ok(()),
             Some(known) => Err(format!(
-                "agent {agent} carried out order {} as {known}, and then as {}",
+                "agent {agent} executed order {} as {known}, and then as {}",
                 end.seq, end.operation_id
             )),
         }
     }
 
-    /// An agent has stored who gives orders before it carries one out: after a restart it could not
-    /// tell an earlier leader from the last one. Operations are named after the term that took
-    /// them in.
+    /// Checks that an agent stores the fence before it executes an order. Otherwise it could not
+    /// tell a deposed leader from the current one after a restart. An operation id starts with the
+    /// term that accepted it.
     fn whom_it_obeys_is_on_disk(
         agent: u64,
         notes: &AgentNotes,
@@ -146,13 +146,15 @@ impl Notes {
         let stored = notes.fence.as_ref().map_or(0, |fence| fence.term.0);
         if term.is_some_and(|term: u64| term > stored) {
             let id = &end.operation_id;
-            return Err(format!("agent {agent} carried out {id}, and stored term {stored}"));
+            return Err(format!(
+                "agent {agent} executed {id} with a stored fence of term {stored}"
+            ));
         }
         Ok(())
     }
 
-    /// An agent reports only what is on its disk: after a power cut in between, the masters would
-    /// offer what it does not hold.
+    /// Checks that an agent reports an order only after storing it. Otherwise a power cut in
+    /// between would make the masters offer resources that the agent does not have.
     fn stored_before_it_is_reported(
         agent: u64,
         notes: &AgentNotes,
@@ -164,8 +166,8 @@ impl Notes {
         }
     }
 
-    /// No order runs on another disk than the one it was made for (architecture §4, *Regressed*).
-    /// What the copy itself had begun is finished at its start.
+    /// Checks that no new order runs on an old disk copy. Orders that the copy had already begun
+    /// are completed at startup.
     fn nothing_new_on_an_old_disk(
         agent: u64,
         notes: &AgentNotes,
@@ -173,7 +175,7 @@ impl Notes {
     ) -> Result<(), Broken> {
         match notes.ended.get(&end.seq) {
             Some(known) if *known == end.operation_id => Ok(()),
-            _ => Err(format!("agent {agent} carried out {} on an old disk", end.operation_id)),
+            _ => Err(format!("agent {agent} executed {} on an old disk", end.operation_id)),
         }
     }
 }

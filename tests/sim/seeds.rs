@@ -1,40 +1,40 @@
-//! Many seeds, each in a process of its own: what one simulation leaves behind in its thread would
-//! change the next one. A seed that fails says how it is run again.
+//! Runs each seed in a child process, because thread-local state left by one simulation would
+//! affect the next.
 
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Names the seed for the process that runs it.
+/// The environment variable that passes the seed to the child process.
 pub(crate) const SEED: &str = "SIM_SEED";
-/// The line that a process ends with when all promises were kept.
-const KEPT: &str = "kept after ";
+/// Prefix of the line that a child process prints if all invariants held.
+const KEPT: &str = "passed after ";
 
-/// What one process came to.
+/// The output of one seed's process.
 pub(crate) struct Ended {
     pub(crate) seed: u64,
     output: String,
 }
 
 impl Ended {
-    /// The steps of the simulation, as far as another run must repeat them.
+    /// Returns the trace lines, which must be identical in every run of this seed.
     pub(crate) fn trace(&self) -> Vec<&str> {
         self.output.lines().filter(|line| line.starts_with("trace ")).collect()
     }
 
-    /// Simulated and processor time, in milliseconds; none when a promise was broken.
+    /// Returns simulated time and CPU time in milliseconds, or `None` if the seed failed.
     pub(crate) fn times_ms(&self) -> Option<(u64, u64)> {
         let line = self.output.lines().find_map(|line| line.strip_prefix(KEPT))?;
         let mut numbers = line.split(' ').filter_map(|word| word.parse().ok());
         Some((numbers.next()?, numbers.next()?))
     }
 
-    /// Why it failed, and how to see that again.
+    /// Formats the failure and the command that reproduces it.
     fn story(&self) -> String {
         let told: Vec<&str> =
             self.output.lines().filter(|line| !line.starts_with("trace ")).collect();
-        let broken = told.iter().find(|line| line.contains("broken: ")).copied();
-        // A panic somewhere else: the first one, of which the others follow.
+        let broken = told.iter().find(|line| line.contains("invariant violated: ")).copied();
+        // For any other panic, show the first one: later panics are usually its consequences.
         let from_panic = told.iter().skip_while(|line| !line.contains("panicked at"));
         let panic: Vec<&str> = from_panic.take(2).copied().collect();
         let why = match (broken, &panic[..]) {
@@ -46,12 +46,12 @@ impl Ended {
     }
 }
 
-/// The command that runs one seed.
+/// Returns the command that replays `seed`.
 fn again(seed: u64) -> String {
     format!("{SEED}={seed} cargo test --test sim -- --exact replay --nocapture")
 }
 
-/// The last words of a process that kept every promise.
+/// Prints the line that tells the parent process that the seed passed.
 pub(crate) fn say_kept(simulated: Duration, processor: Duration) {
     println!("{KEPT}{} ms simulated in {} ms", simulated.as_millis(), processor.as_millis());
 }
@@ -72,8 +72,8 @@ fn end(seed: u64, process: Child) -> Ended {
     Ended { seed, output: String::from_utf8_lossy(&text).into_owned() }
 }
 
-/// Runs all of them, so many at a time; with `SIM_UNTIL_BROKEN` in the environment none after the
-/// first that fails.
+/// Runs `seeds` with up to `jobs` processes at a time. If `SIM_UNTIL_BROKEN` is set, starts no more
+/// after the first failure.
 pub(crate) fn run(seeds: impl IntoIterator<Item = u64>, at_once: usize) -> Vec<Ended> {
     let is_patient = std::env::var_os("SIM_UNTIL_BROKEN").is_none();
     let (mut seeds, mut ended) = (seeds.into_iter(), Vec::new());
@@ -97,14 +97,14 @@ pub(crate) fn run(seeds: impl IntoIterator<Item = u64>, at_once: usize) -> Vec<E
     }
 }
 
-/// Fails with the story of each seed that did, and prints how fast the others were.
+/// Prints the simulation speed, and panics with a report for each seed that failed.
 pub(crate) fn assert_kept(ended: &[Ended]) {
     let times: BTreeMap<u64, (u64, u64)> =
         ended.iter().filter_map(|end| Some((end.seed, end.times_ms()?))).collect();
     let (simulated, processor) =
         times.values().fold((0, 0), |sum, times| (sum.0 + times.0, sum.1 + times.1));
     println!(
-        "{} of {} seeds kept every promise: {} simulated seconds, {} in a second of the processor",
+        "{} of {} seeds passed: {} simulated seconds, {} per CPU second",
         times.len(),
         ended.len(),
         simulated / 1000,

@@ -16,7 +16,7 @@ SCHEDULER = "/api/v1/scheduler"
 
 
 def until(what: str, look: Callable[[], Any]) -> Any:
-    """The first true result of `look`."""
+    """Polls `look` and returns its first true result."""
     deadline = time.monotonic() + DEADLINE_SECONDS
     while not (found := look()):
         if time.monotonic() > deadline:
@@ -26,7 +26,7 @@ def until(what: str, look: Callable[[], Any]) -> Any:
 
 
 def ask(process: Json, path: str, body: Json | None = None, headers: Json | None = None) -> Any:
-    """The JSON of a successful response, true for an empty one, and none for any other."""
+    """Returns the JSON of a successful response, True if it is empty, and None on failure."""
     connection = http.client.HTTPConnection(process["http"], timeout=5)
     try:
         headers = {"Content-Type": "application/json", **(headers or {})}
@@ -53,7 +53,7 @@ def at_leader(
 
 
 def has_ended(pid: int) -> bool:
-    """Whether all its threads have ended: the first one may go before the files are closed."""
+    """Returns whether all threads have exited. The main thread may exit before files are closed."""
     try:
         status = Path(f"/proc/{pid}/status").read_text()
     except OSError:
@@ -62,7 +62,7 @@ def has_ended(pid: int) -> bool:
 
 
 def acl_filler() -> Json:
-    """Access rules of 400 kB that forbid nothing we do. Repeated, they force a snapshot."""
+    """Returns 400 kB of harmless ACLs. Setting them repeatedly forces a snapshot."""
     grant = {"principals": {"values": ["x" * 400_000]}, "roles": {"type": "ANY"}}
     keep = {"principals": {"type": "ANY"}, "acls": {"type": "ANY"}}
     return {"view_roles": [grant], "manage_acls": [keep]}
@@ -115,7 +115,7 @@ class Framework:
         self.connection.close()
 
     def _next(self, kind: str) -> Json:
-        """The next event of this type. Offers on the way are declined."""
+        """Returns the next event of this type, and declines any offers before it."""
 
         def read() -> Json | None:
             event = json.loads(self.stream.read(int(self.stream.readline())))

@@ -1,4 +1,5 @@
-//! Routes, checks in their order, waits, redirects: what holds for every request.
+//! Tests behaviour common to all requests: routing, the order of checks, waiting for agents, and
+//! redirects.
 
 use serde_json::{Value, json};
 
@@ -123,7 +124,7 @@ async fn reserve_create_destroy_unreserve() {
     assert!(state["slaves"][0].get("reserved_resources_full").is_none());
     assert_eq!(state["activated_slaves"], 1.0);
 
-    // Refusals, each with its status and the words of Mesos.
+    // Rejected calls get Mesos' status codes and messages.
     let duplicate = form(&leader, "/create-volumes", &fields).await;
     assert_eq!(duplicate.status, 400);
     assert!(duplicate.text.contains("Persistence ID 'v1' is not unique"), "{}", duplicate.text);
@@ -137,7 +138,7 @@ async fn reserve_create_destroy_unreserve() {
     let under = form(&leader, "/unreserve", &fields).await;
     assert_eq!(under.status, 409, "{}", under.text);
 
-    // What /slaves prints can be posted back.
+    // The JSON in `/slaves` is valid in a call.
     let pasted: Vec<&Value> = full.iter().filter(|resource| resource["disk"].is_object()).collect();
     let pasted = serde_json::to_string(&pasted).unwrap();
     let fields = [("slaveId", id), ("volumes", pasted.as_str())];
@@ -227,20 +228,21 @@ async fn credentials_come_before_everything() {
         assert_eq!(none.header("www-authenticate"), Some(realm.as_str()));
         assert_eq!(send(client().get(&url).basic_auth("ops", Some("s"))).await.status, 401);
         let right = send(client().get(&url).basic_auth("ops", Some("s:t"))).await;
-        // Two of three masters are missing, and leadership comes before the method.
+        // Two of three masters are down. The leadership check comes before the method check.
         assert_eq!((right.status, right.text.as_str()), (503, "No leader elected"), "{path}");
         assert_eq!(right.header("retry-after"), Some("1"));
     }
 }
 
-/// There is no peer whose answer could show a lone master that it still leads.
+/// A single master has no peer acknowledgements to confirm its leadership, and must not step down
+/// for that.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lone_master_goes_on_leading_while_nothing_happens() {
     let cluster = Cluster::start(1, 1, &["--heartbeat-interval=20ms", "--election-timeout=50ms"]);
     let cluster = cluster.await;
     let leader = cluster.leader().await;
     let begin = std::time::Instant::now();
-    // Ten of the longest election timeouts.
+    // One second is ten times the longest election timeout.
     until("a second of leadership", async || {
         let server = json(&leader, "/api/v1/server").await.unwrap();
         assert_eq!(server["role"], "leader", "after {:?}: {server}", begin.elapsed());

@@ -1,6 +1,5 @@
-//! What programs that were written for Mesos trip over, beyond what `scheduler.rs` and
-//! `basics.rs` hold: names and versions in answers, the status of each call, a follower for all
-//! calls, and resources that go back as they were read.
+//! Tests details that existing Mesos clients depend on: names and versions in responses, status
+//! codes, calls through a follower, and reposting listed resources.
 
 use serde_json::{Value, json};
 
@@ -18,13 +17,13 @@ async fn answers_hold_nothing_that_old_clients_do_not_know() {
         assert_eq!(answer.status, 200, "{kind}: {}", answer.text);
         answer.json()
     };
-    // mesos-go gives an answer up that holds a name which is younger than itself.
+    // mesos-go rejects a response that contains an unknown enum name.
     let agents = read("GET_AGENTS").await;
     let known = ["MULTI_ROLE", "HIERARCHICAL_ROLE", "RESERVATION_REFINEMENT"];
     let named = known.map(|name| json!({"type": name}));
     assert_eq!(agents["get_agents"]["agents"][0]["capabilities"], json!(named));
 
-    // pymesos takes the version apart at its dots and wants whole numbers.
+    // pymesos splits the version at its dots and parses each part as an integer.
     let version = read("GET_VERSION").await;
     let version = &version["get_version"]["version_info"];
     assert_eq!(version["version"], "1.11.0");
@@ -35,7 +34,7 @@ async fn answers_hold_nothing_that_old_clients_do_not_know() {
     assert!(metrics["get_metrics"]["metrics"].as_array().unwrap().contains(&elected));
 }
 
-/// Clients go to the address that SUBSCRIBED names, by whichever of its fields they know.
+/// Clients connect to the address in SUBSCRIBED, and different clients read different fields.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_names_itself_in_every_way() {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -55,7 +54,7 @@ async fn a_leader_names_itself_in_every_way() {
     assert_eq!(info, expected);
 }
 
-/// pymesos adds names by itself, and there will be others.
+/// pymesos adds capabilities on its own, and future clients may send unknown ones.
 #[tokio::test(flavor = "multi_thread")]
 async fn capabilities_that_mean_nothing_here_refuse_nobody() {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -66,7 +65,7 @@ async fn capabilities_that_mean_nothing_here_refuse_nobody() {
     Stream::open(&leader, &subscribe(&info)).await.subscribed().await;
 }
 
-/// mesos-framework takes any other status for a failure.
+/// mesos-framework treats any other status as a failure.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_call_of_a_framework_is_answered_202() {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -103,7 +102,7 @@ async fn every_call_of_a_framework_is_answered_202() {
     }
 }
 
-/// Libraries that follow redirects by themselves never learn who leads.
+/// Libraries that follow redirects automatically send every call to the same follower.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_framework_may_stay_at_a_follower() {
     let cluster = Cluster::start(3, 3, &[]).await;
@@ -125,8 +124,8 @@ async fn a_framework_may_stay_at_a_follower() {
     assert_eq!(frameworks["completed_frameworks"][0]["id"], id.as_str());
 }
 
-/// dcos-shakedown cleans up with what it reads: the form that has every way to say a reservation
-/// at once.
+/// dcos-shakedown cleans up by posting what it reads, which has both the legacy and the current
+/// reservation fields.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_slaves_shows_can_be_posted_back() {
     let cluster = Cluster::start(1, 1, &[]).await;

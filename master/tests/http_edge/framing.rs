@@ -1,4 +1,5 @@
-//! Answers byte by byte: some clients count chunks and records, or compare headers as a whole.
+//! Tests HTTP framing at the byte level, because some clients count chunks and records or compare
+//! whole headers.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +14,11 @@ use crate::support::{Agent, Cluster, client};
 
 const JSON: &str = "application/json";
 
-/// A connection for one request.
+/// A raw connection for one request.
 struct Wire(BufReader<TcpStream>);
 
 impl Wire {
-    /// POSTs a body in two chunks, and wants the connection closed behind the answer.
+    /// Posts a body in two chunks, with `Connection: close`.
     async fn post(address: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Self {
         let mut socket = TcpStream::connect(address).await.unwrap();
         let more: String =
@@ -36,7 +37,7 @@ impl Wire {
         Self(BufReader::new(socket))
     }
 
-    /// The head of the answer, in lower case.
+    /// Reads the response head and returns it in lower case.
     async fn head(&mut self) -> String {
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
@@ -45,7 +46,7 @@ impl Wire {
         head.to_ascii_lowercase()
     }
 
-    /// The next chunk; the last one is empty.
+    /// Reads the next chunk. The last one is empty.
     async fn chunk(&mut self) -> String {
         let mut length = String::new();
         self.0.read_line(&mut length).await.unwrap();
@@ -55,7 +56,7 @@ impl Wire {
         String::from_utf8(chunk).unwrap().strip_suffix("\r\n").unwrap().to_owned()
     }
 
-    /// The next chunk, which must be one record.
+    /// Reads the next chunk, which must be exactly one record.
     async fn record(&mut self) -> Value {
         let chunk = self.chunk().await;
         let (length, record) = chunk.split_once('\n').unwrap();
@@ -65,7 +66,7 @@ impl Wire {
     }
 }
 
-/// SUBSCRIBE of both APIs; their streams must not differ.
+/// Returns the SUBSCRIBE calls of both APIs, whose streams must have the same framing.
 fn subscriptions() -> [(&'static str, String); 2] {
     let framework = subscribe(&json!({"name": "nü"})).to_string();
     [("/api/v1/scheduler", framework), ("/api/v1", json!({"type": "SUBSCRIBE"}).to_string())]
@@ -95,7 +96,8 @@ async fn one_record_is_one_chunk() {
     }
 }
 
-/// Events that happen together are printed together, for all who read them in the same way.
+/// Events of one batch are encoded once for all subscribers with the same format. Each must still
+/// be its own chunk, and HTTP/1.0 clients get no chunk framing.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_events_at_once_are_a_chunk_each_and_none_for_who_knows_no_chunks() {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -123,7 +125,7 @@ async fn many_events_at_once_are_a_chunk_each_and_none_for_who_knows_no_chunks()
     }
 }
 
-/// Clients that wait for nothing but the end of their stream learn of the next leader by it.
+/// Some clients detect a new leader only by the end of their stream.
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_of_a_deposed_leader_end_cleanly() {
     let cluster = Cluster::start(3, 3, &[]).await;

@@ -1,10 +1,12 @@
-//! The HTTP edge of a real master in this process, as clients see it. Tests that stand for a
-//! field report begin with its number. Reading order: `support.rs`, `calls.rs`, `basics.rs`,
-//! `authz.rs`, `matrix.rs`, `acls.rs`, `audit.rs`, `changes.rs`, `agents.rs`, `reads.rs`,
-//! `large.rs`, `events.rs`, `scheduler.rs`, `frameworks.rs`, `rules.rs`, `maintenance.rs`,
-//! `explain.rs`, `process.rs`, `bad_input.rs`, `fuzz.rs`, `bulk.rs`, `clients.rs`,
-//! `dialects.rs`, `wire.rs`.
-#![expect(clippy::unwrap_used, reason = "a helper that fails has to fail its test")]
+//! Tests the HTTP API of a real in-process master from the client side. A test for a field report
+//! starts with the report's id (`tests/field-reports.md`).
+//!
+//! - `basics.rs`, `framing.rs`: routing, content negotiation and HTTP framing
+//! - `clients.rs`: requests as existing Mesos clients send them
+//! - `operator/`, `scheduler/`: the two APIs
+//! - `security/`: authorization, auditing and invalid input
+//! - `support/`: the test master and call builders
+#![expect(clippy::unwrap_used, reason = "a failure in a helper must fail the test")]
 
 mod basics;
 mod clients;

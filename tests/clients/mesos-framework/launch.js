@@ -1,6 +1,6 @@
 // Launch-only life cycle with UNMODIFIED mesos-framework 0.5.3.
-// It takes each HTTP chunk for one record, sends its calls in chunks, with a null for all that is
-// unset, and takes no answer but 202 for a call.
+// It treats each HTTP chunk as one record, sends chunked calls with null for every unset field, and
+// treats any status but 202 as a failure.
 // usage: node launch.js MASTER[,...] [AGENT]
 'use strict';
 const http = require('http');
@@ -15,7 +15,7 @@ const fail = text => { console.log('FAIL after ' + steps + ' steps: ' + text); p
 console.log('== mesos-framework launch masters=' + masters);
 setTimeout(() => fail('timeout'), (process.env.TIMEOUT || 120) * 1000);
 
-// GET at whoever leads.
+// Sends a GET to the leader.
 const get = (address, path) => new Promise((resolve, reject) => {
   http.get('http://' + address + path, response => {
     if (response.statusCode === 307) {
@@ -29,12 +29,12 @@ const get = (address, path) => new Promise((resolve, reject) => {
 });
 
 const [masterUrl, port] = masters[0].split(':');
-// It tells tasks the `url.address.ip` of their offer.
+// The library passes the offer's `url.address.ip` to each task.
 const line = 'test "$HOST" = "${MESOS_AGENT_ENDPOINT%:*}"';
 const command = new mesos.CommandInfo(null, null, true, line, null, null);
 const scheduler = new Scheduler({
   masterUrl, port, frameworkName: name, frameworkFailoverTimeout: 60,
-  // Its own 10 s are less than the time between two heartbeats.
+  // Its default of 10 s is shorter than the heartbeat interval.
   masterConnectionTimeout: 60,
   logging: { path: 'logs', fileName: 'launch.log', level: 'error' },
   tasks: { hello: { instances: 2, commandInfo: command,
@@ -47,7 +47,7 @@ scheduler.on('ready', () => scheduler.subscribe());
 scheduler.on('subscribed', event => ok('SUBSCRIBED framework ' + event.frameworkId));
 scheduler.once('heartbeat', () => ok('HEARTBEAT in a chunk of its own'));
 scheduler.on('error', error => {
-  // It says so too of a stream that ends by its own TEARDOWN.
+  // It also reports an error when its own TEARDOWN ends the stream.
   if (!isEnding) fail('error: ' + (error.message || error));
 });
 scheduler.on('update', ({ status }) => {

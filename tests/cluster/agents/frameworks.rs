@@ -1,5 +1,5 @@
-//! Frameworks over the whole product: what a new leader knows without any agent, what a real
-//! Mesos gets wrong (observed 3 and 11), and field report V05.
+//! Tests frameworks end to end: the state of a new leader without agents, two bugs observed in
+//! Mesos, and field report V05.
 
 use std::fs;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use crate::support::scheduler::{
 const QUICK: [&str; 4] =
     ["--master-flag", "allocation-interval=50ms", "--agent-resources", "cpus:4;mem:1024;disk:1024"];
 
-/// A task on a volume of 64 MB, started by one ACCEPT.
+/// Reserves disk, creates a 64 MB volume and starts a task on it, all in one ACCEPT.
 async fn task_on_volume(framework: &mut Framework, task_id: &str, command: &str) -> Value {
     let offer = framework.offers().await.remove(0);
     let disk = reserved_for("a", "disk", 64.0);
@@ -37,8 +37,7 @@ fn volume_folder(dev: &Dev) -> PathBuf {
     dev.work_dir(0).join("volumes/roles/a/v1")
 }
 
-/// Goal F5: with all agents stopped, a new leader lists every reservation, volume, task, quota
-/// and weight.
+/// With all agents stopped, a new leader lists every reservation, volume, task, quota and weight.
 #[tokio::test]
 async fn new_leader_knows_everything_without_an_agent() {
     let mut dev = Dev::start_with(3, 1, &QUICK);
@@ -77,23 +76,23 @@ async fn new_leader_knows_everything_without_an_agent() {
     let status = framework.status("t1").await;
     assert_eq!(status["state"], "TASK_RUNNING", "{status}");
     assert_eq!(status["reason"], "REASON_RECONCILIATION", "{status}");
-    // The task is its agent's to end.
+    // Restart the agent so that it can stop the task at teardown.
     crate::support::harness::assert_success(&dev.resume());
 }
 
-/// Observed 3: what SHRINK_VOLUME frees in an ACCEPT is offered again.
+/// Disk that SHRINK_VOLUME frees in an ACCEPT is offered again. Mesos loses it.
 #[tokio::test]
 async fn observed_3_what_a_shrink_frees_is_offered_again() {
     let dev = Dev::start_with(1, 1, &QUICK);
     let mut framework = Framework::subscribe(&dev, "a").await;
     let offer = framework.offers().await.remove(0);
-    // Plain disk of the same reservation stays in the offer: that is where Mesos loses it.
+    // Leave non-volume disk of the same reservation in the offer. This triggers the Mesos bug.
     let operations = [
         reserve("reserve", &[reserved_for("a", "disk", 200.0)]),
         create("create", &[volume_for("a", "v1", 100.0)]),
     ];
     framework.accept(&[&offer], &operations).await;
-    // What the agent has not confirmed yet is not offered.
+    // Resources are not offered until the agent has confirmed them.
     let offer = loop {
         let offer = framework.offers().await.remove(0);
         if amount(&offer["resources"], "disk") == 1024.0 {
@@ -125,7 +124,7 @@ async fn observed_3_what_a_shrink_frees_is_offered_again() {
     }
 }
 
-/// Observed 11: an ACCEPT or DECLINE that names another framework's offer leaves it alone.
+/// An ACCEPT or DECLINE that names another framework's offer does not affect that offer.
 #[tokio::test]
 async fn observed_11_foreign_offers_are_left_alone() {
     let dev = Dev::start_with(1, 1, &QUICK);
@@ -144,7 +143,7 @@ async fn observed_11_foreign_offers_are_left_alone() {
     assert_eq!(rescinded, None);
 }
 
-/// V05: what cleans sandboxes up never follows a link into a volume.
+/// V05: sandbox garbage collection never follows a symlink into a volume.
 #[tokio::test]
 async fn v05_cleaning_a_sandbox_leaves_the_volume() {
     let flags = [&QUICK[..], &["--agent-flag", "gc-delay=10ms"]].concat();

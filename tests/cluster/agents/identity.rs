@@ -17,7 +17,7 @@ use crate::support::harness::{
 const AGENT: Member = Member::Agent(0);
 const MASTER: Member = Member::Master(0);
 
-/// A process that a test started itself. It is killed at the end of the test.
+/// A child process that is killed on drop.
 struct Process {
     child: Child,
     log: PathBuf,
@@ -30,7 +30,7 @@ impl Process {
         Self { child, log }
     }
 
-    /// Runs the agent's command line on `work_dir`, with another port and further flags.
+    /// Runs the agent's command line on `work_dir`, with another port and extra flags.
     fn agent_on(dev: &Dev, work_dir: &Path, further: &[&str]) -> Self {
         let work_dir = format!("--work-dir={}", work_dir.display());
         let listen = format!("--listen=127.0.0.1:{}", dev.port + 15);
@@ -51,7 +51,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -99,11 +99,12 @@ async fn volume_with_data(dev: &Dev, id: &str) -> PathBuf {
     file
 }
 
-/// Runs the command that `agent reconcile` advises, and checks that the volume is whole afterwards.
+/// Runs the command that `agent reconcile` suggests, and checks that the volume is intact
+/// afterwards.
 async fn follow_the_advice(dev: &Dev, file: &Path) {
     let is_compared = |entry: &Value| entry["discrepancy"]["digest"].is_string();
     let entry = agent_entry(dev, "the differences", is_compared).await;
-    assert!(!cli(dev, &["doctor"]).status.success(), "doctor overlooks the agent");
+    assert!(!cli(dev, &["doctor"]).status.success(), "doctor did not report the agent");
     let shown = printed(&cli(dev, &["agent", "reconcile", entry["id"].as_str().unwrap()]));
     let (_, advice) = shown.rsplit_once("holdfast ").unwrap();
     let advice: Vec<&str> = advice.split_whitespace().chain(["--yes", "--wait"]).collect();
@@ -161,7 +162,8 @@ async fn advice_for_an_agent_on_an_old_checkpoint_keeps_its_volume() {
     follow_the_advice(&dev, &file).await;
 }
 
-/// A cluster whose agent is back on a checkpoint from before `count` reservations of `label_bytes`.
+/// Returns a cluster whose agent was rolled back to a checkpoint from before `count` reservations,
+/// each with a label of `label_bytes` bytes.
 async fn regressed_by(count: usize, label_bytes: usize) -> Dev {
     let mut dev = Dev::start(1, 1);
     let (checkpoint, copy) = (dev.work_dir(0).join("meta/agent.redb"), dev.dir().join("old.redb"));
@@ -252,7 +254,7 @@ async fn agent_follows_a_replacement_of_all_masters_also_after_a_restart() {
     change(&["remove", "1", "--yes"]).await;
     dev.cluster.stop_members(&[MASTER, AGENT]).await.unwrap();
 
-    // Its flags name only the master that is gone.
+    // The agent's flags name only the removed master.
     dev.cluster.start(AGENT).unwrap();
     let reserve =
         ["reservation", "create", "--agent=S0", "--role=ads", "--resources=cpus:1", "--wait"];
@@ -269,7 +271,8 @@ async fn copy_of_a_work_directory_stays_down_and_raises_one_alarm() {
     dev.cluster.start(AGENT).unwrap();
     dev.call(0, "CREATE_VOLUMES", &[volume("v2", 8.0)]).await.expect("the original", 202, "");
 
-    // As a service manager would, restart it until its boot counter would be the higher one.
+    // Restart the copy as a service manager would, until its boot counter would exceed the
+    // original's.
     let advertise = format!("--advertise={}", dev.cluster.layout().agents[0].http);
     for _ in 0..3 {
         let mut second = Process::agent_on(&dev, &copy, &[&advertise]);
@@ -303,7 +306,7 @@ async fn agent_stays_with_its_principal_until_an_operator_moves_it() {
     let wrong = format!("--credential={}", write("wrong", of("alice", "x")));
     assert_eq!(Process::agent_on(&dev, dev.work_dir(0), &[&wrong]).exit_code().await, Some(1));
     logged(dev.cluster.log(MASTER), "missing or wrong credential").await;
-    // Leaving the credential out is no way around the binding.
+    // Omitting the credential must not bypass the binding.
     let anonymous = Process::agent_on(&dev, dev.work_dir(0), &["--credential="]);
     logged(&anonymous.log, "belongs to another principal").await;
     drop(anonymous);

@@ -1,4 +1,10 @@
-//! Agents.
+//! End-to-end tests of agents.
+//!
+//! - `identity.rs`, `reconcile.rs`: restored, copied and mismatched state
+//! - `volumes.rs`, `volume_safety.rs`, `unavailable_volumes.rs`: the volume lifecycle and its
+//!   failures
+//! - `frameworks.rs`, `task_groups.rs`, `task_security.rs`: running tasks
+//! - `resource_release.rs`: when resources become available again
 
 mod frameworks;
 mod identity;

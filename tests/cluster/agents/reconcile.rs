@@ -1,5 +1,5 @@
-//! An agent whose disk was restored from a copy: what differs is shown object by object, an
-//! operator chooses, and the agent goes on. No directory is removed by any of it.
+//! Tests `agent reconcile` on an agent whose disk was restored from a copy. The differences are
+//! listed per object, an operator resolves them, and no directory is removed.
 
 use std::fs;
 use std::process::Output;
@@ -27,7 +27,7 @@ impl Dev {
         self.cluster.ended(&[Member::Agent(0)], DEADLINE).await.unwrap();
     }
 
-    /// The agent's discrepancy, once the masters know its objects.
+    /// Waits until the masters have the agent's objects, and returns its discrepancy.
     async fn discrepancy(&self) -> Value {
         let id = self.agent_id(0).await;
         let path = format!("/api/v1/agents/{id}");
@@ -49,7 +49,8 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// A cluster whose agent was put back to before it made `v1`, with a file in its directory.
+/// Returns a cluster whose agent was rolled back to before it created `v1`. The volume's directory
+/// still contains a file.
 async fn restored() -> Dev {
     let mut dev = Dev::start(1, 1);
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 512.0)]).await.expect("disk", 202, "");
@@ -94,9 +95,9 @@ async fn restored_disk_is_accepted_and_works_again() {
     let again = dev.reconcile(&["--accept", "--yes"]);
     assert!(errors(&again).contains("holds what the log says"), "{again:?}");
     let directory = dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1");
-    assert!(directory.join("precious").exists(), "nobody removed it");
+    assert!(directory.join("precious").exists(), "the data was removed");
 
-    // A new volume of that name does not get the data of the forgotten one.
+    // A new volume with the same id must not get the data of the forgotten one.
     dev.create("v1", 202, "").await;
     assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
     let mut leftovers = fs::read_dir(dev.work_dir(0).join(".leftovers")).unwrap();
@@ -124,14 +125,15 @@ async fn missing_volume_is_made_again_when_an_operator_says_so() {
     .await
     .unwrap();
     assert!(dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1/precious").exists());
-    // It goes on from there, also after a restart.
+    // The agent accepts new orders, also after a restart.
     dev.kill_agent().await;
     assert_success(&dev.resume());
     dev.create("v2", 202, "").await;
     assert!(text(&dev.reconcile(&[])).contains("nothing differs"));
 }
 
-/// Master and agent come to the same quick digest: one from its log, one from its checkpoint.
+/// The master derives the quick digest from its log and the agent from its checkpoint. They must
+/// match.
 #[tokio::test]
 async fn agent_with_a_large_total_is_in_step_after_a_restart() {
     let mut dev = Dev::start(1, 1);

@@ -1,5 +1,5 @@
-//! When resources stop counting: a volume when its agent has confirmed the end of its last user,
-//! and a reservation not while its agent may come back.
+//! Tests when resources are released. A volume stays in use until its agent confirms that its last
+//! user has exited. Reservations count against quota for as long as their agent may return.
 
 use std::fs;
 
@@ -55,7 +55,7 @@ async fn assert_volume_is_withheld(dev: &Dev, heir: &mut Framework) {
 #[tokio::test]
 async fn torn_down_task_keeps_its_volume_over_a_failover_and_an_agent_restart() {
     let mut dev = Dev::start_with(3, 1, &FLAGS);
-    // Also waits until the highest feature level is in force.
+    // Also waits for the highest feature level.
     dev.last_log().await;
     let mut owner = Framework::subscribe(&dev, "a").await;
     start_stubborn_task(&dev, &mut owner).await;
@@ -71,7 +71,8 @@ async fn torn_down_task_keeps_its_volume_over_a_failover_and_an_agent_restart() 
     assert_volume_is_withheld(&dev, &mut heir).await;
 
     fs::write(dev.work_dir(0).join("volumes/roles/a/v1/release"), "").unwrap();
-    // A volume alone is less than the smallest offer, so the heir gives back what it holds.
+    // A volume alone is below the minimum offer size, so resubscribe to release the outstanding
+    // offer.
     heir.resubscribe().await;
     loop {
         let offers = heir.offers().await;

@@ -1,5 +1,5 @@
-//! Groups of tasks below the executor that Mesos calls the default one: they start together, and
-//! outlive their agent's process.
+//! Tests task groups under the default executor: the tasks start together and survive an agent
+//! restart.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ use crate::support::scheduler::{Framework, plain};
 
 const TASKS: [&str; 2] = ["t1", "t2"];
 
-/// A group of both tasks, each of which runs until the file `stop` is there.
+/// Builds a LAUNCH_GROUP of both tasks. Each runs until the file `stop` exists.
 fn group(offer: &Value, stop: &str) -> Value {
     let line = format!("until [ -e {stop} ]; do sleep 0.05; done");
     let tasks = TASKS.map(|id| {
@@ -34,7 +34,7 @@ fn group(offer: &Value, stop: &str) -> Value {
     json!({"type": "LAUNCH_GROUP", "launch_group": group})
 }
 
-/// Waits until every task has said `state`, and acknowledges all that is said meanwhile.
+/// Acknowledges status updates until every task has reported `state`.
 async fn all_reach(framework: &mut Framework, state: &str) {
     let mut waited = BTreeSet::from(TASKS.map(str::to_owned));
     while !waited.is_empty() {

@@ -24,7 +24,7 @@ async fn send(framework: &mut Framework, id: &str, line: &str, make: impl Fn(Val
     framework.accept(&[&offer], &[make(operation["launch"]["task_infos"][0].take())]).await;
 }
 
-/// A LAUNCH of the task with these members replaced.
+/// Returns a function that builds a LAUNCH with these task fields replaced.
 fn with(members: &Value) -> impl Fn(Value) -> Value {
     move |mut task| {
         task.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
@@ -38,7 +38,7 @@ async fn framework_of(dev: &Dev, user: &str) -> Framework {
     Framework::subscribe_as(dev, info).await
 }
 
-/// A file in the newest sandbox of an executor, once it is there.
+/// Waits for a file in an executor's latest sandbox and returns its contents.
 async fn sandbox_file(dev: &Dev, framework: &Framework, executor: &str, name: &str) -> String {
     let (agent, framework) = (dev.agent_id(0).await, &framework.id);
     let runs = format!("slaves/{agent}/frameworks/{framework}/executors/{executor}/runs");
@@ -47,7 +47,7 @@ async fn sandbox_file(dev: &Dev, framework: &Framework, executor: &str, name: &s
     wait::until(name, DEADLINE, read).await.unwrap()
 }
 
-/// `nss_wrapper` answers the C library's lookups from other files, as a directory service would.
+/// `nss_wrapper` serves the C library's user lookups from other files, like a directory service.
 #[tokio::test]
 async fn a_user_that_only_nss_knows_gets_its_ids_and_groups() {
     let library = format!("/usr/lib/{}-linux-gnu/libnss_wrapper.so", std::env::consts::ARCH);
@@ -145,7 +145,8 @@ async fn an_executor_needs_its_token_and_keeps_it_over_a_restart_of_the_agent() 
     subscribe().await;
 }
 
-/// The commented security lines of a packaged configuration, as flags with files in `dir`.
+/// Converts the commented-out security settings of a packaged configuration to flags that refer to
+/// files in `dir`.
 fn packaged_flags(process: &str, dir: &Path) -> Vec<String> {
     let path = format!("{}/packaging/{process}.toml", env!("CARGO_MANIFEST_DIR"));
     let text = fs::read_to_string(path).unwrap().replace("/etc/holdfast", dir.to_str().unwrap());
@@ -200,7 +201,8 @@ async fn the_packaged_settings_close_every_port() {
     }
 }
 
-/// The warnings of a process that listens at `host`, in a network namespace without interfaces.
+/// Starts a process on `host` in a network namespace without interfaces, and returns its warnings
+/// about open endpoints.
 fn warnings(process: &str, host: &str, more: &[String]) -> Vec<String> {
     let folder = tempfile::tempdir().unwrap();
     let (own, ready): (&[&str], _) = match process {

@@ -1,5 +1,5 @@
-//! V17: a volume whose directory is gone is unavailable on both APIs, with its reason, until it is
-//! back; it is destroyed only on insistence. Without a restart of anything.
+//! V17: a volume whose directory is missing is reported as unavailable by the master and the agent
+//! until the directory is back. It can only be destroyed with `force`. No restart is needed.
 
 use std::fs;
 
@@ -11,7 +11,8 @@ use crate::support::harness::{
 };
 
 impl Dev {
-    /// Whether the masters say of the only volume what the agent says of it.
+    /// Waits until master and agent both report the only volume's unavailability as `expected`, and
+    /// returns the agent's list.
     async fn is_unavailable(&self, expected: bool) -> Value {
         let http = self.cluster.layout().agents[0].http.clone();
         wait::until("both sides", DEADLINE, async || {
@@ -46,7 +47,7 @@ async fn v17_unavailable_on_both_apis_until_it_is_back_or_given_up() {
 
     fs::rename(&elsewhere, &directory).unwrap();
     dev.is_unavailable(false).await;
-    assert!(directory.join("precious").exists(), "nobody touched it");
+    assert!(directory.join("precious").exists(), "the data was removed");
 
     fs::rename(&directory, &elsewhere).unwrap();
     dev.is_unavailable(true).await;
@@ -61,5 +62,5 @@ async fn v17_unavailable_on_both_apis_until_it_is_back_or_given_up() {
     let refused = destroy(&[]);
     assert!(!refused.status.success() && errors(&refused).contains("unavailable"), "{refused:?}");
     assert_success(&destroy(&["--force"]));
-    assert!(elsewhere.join("precious").exists(), "nobody looks for it");
+    assert!(elsewhere.join("precious").exists(), "the moved directory was removed");
 }

@@ -13,7 +13,7 @@ use crate::support::scheduler::{Framework, launch, plain};
 
 const AGENT: Member = Member::Agent(0);
 
-/// A cluster whose agent has the volume `v1`, and that volume's directory.
+/// Returns a cluster whose agent has the volume `v1`, and that volume's directory.
 async fn with_volume() -> (Dev, PathBuf) {
     let dev = Dev::start(1, 1);
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 512.0)]).await.expect("disk", 202, "");
@@ -22,7 +22,7 @@ async fn with_volume() -> (Dev, PathBuf) {
     (dev, directory)
 }
 
-/// Waits until the agent's metrics have this line.
+/// Waits until the agent's metrics contain `line`.
 async fn shows_metric(dev: &Dev, line: &str) {
     let url = format!("http://{}/metrics", dev.cluster.layout().agents[0].http);
     let http = reqwest::Client::builder().no_proxy().build().unwrap();

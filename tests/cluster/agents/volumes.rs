@@ -1,4 +1,4 @@
-//! The life of a volume, on a cluster of one master and one agent.
+//! Tests the volume lifecycle on a cluster of one master and one agent.
 
 use std::fs;
 
@@ -43,7 +43,7 @@ async fn reserve_create_destroy_unreserve() {
     assert_refused(again, 400, "Invalid CREATE operation");
     assert_eq!(fs::read_to_string(folder.join("marker")).unwrap(), "kept");
 
-    // What the agent has on its disk is what the master lists, and can be posted back.
+    // The agent and the master list the same resources, and the listed JSON is valid in a call.
     let agent = &dev.cluster.layout().agents[0].http;
     let state = dev.client.get(agent, "/state").await.unwrap();
     let listed = dev.slave(0).await["reserved_resources_full"].clone();
@@ -52,7 +52,7 @@ async fn reserve_create_destroy_unreserve() {
     volumes.retain(|resource| resource["disk"].is_object());
     assert_eq!(volumes.len(), 1);
     assert_eq!(dev.operate(0, "DESTROY_VOLUMES", &volumes).await, Outcome::Accepted);
-    assert!(!folder.exists(), "the data goes with the volume");
+    assert!(!folder.exists(), "DESTROY must remove the data");
     assert_eq!(dev.operate(0, "UNRESERVE_RESOURCES", &reservation).await, Outcome::Accepted);
     let slave = dev.slave(0).await;
     assert_eq!(slave["reserved_resources_full"].as_object().unwrap().len(), 0);
@@ -71,7 +71,7 @@ async fn agent_killed_and_started_again_keeps_its_volume() {
     let agent = Member::Agent(0);
     dev.cluster.signal(agent, Signal::KILL).unwrap();
     dev.cluster.ended(&[agent], DEADLINE).await.unwrap();
-    // Operator calls on an agent that is away are accepted, and done when it is back.
+    // A call for a disconnected agent is accepted, and executed when the agent returns.
     let leader = dev.leader_address().await;
     let call = operator_call(&id, "RESERVE_RESOURCES", &[reserved("mem", 7.0)]);
     assert_eq!(dev.client.call(&leader, &call).await, Outcome::Accepted);

@@ -1,5 +1,5 @@
-//! Input that must be refused: the status and the class of text, nothing written, no process
-//! ended.
+//! Checks that invalid input gets the right status and message, changes nothing and crashes no
+//! process.
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -96,7 +96,8 @@ fn cases(agent: &str) -> Vec<Case> {
     cases
 }
 
-/// The answer of a master that serves: 503 says nothing about the request, so it is made again.
+/// Sends the request and returns its status and body. Retries on 503, which is unrelated to the
+/// input.
 async fn answer(request: &reqwest::RequestBuilder) -> (u16, String) {
     chaos::client::wait::until("an answer", DEADLINE, async || {
         let request = request.try_clone().expect("the body is in memory");

@@ -1,4 +1,4 @@
-//! What clients of Mesos need of masters and agents together: where a task runs, and the end of
+//! Tests behaviour that Mesos clients rely on: the fields of status updates, and a clean end of
 //! their streams when a master stops.
 
 use chaos::cluster::Member;
@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::support::harness::Dev;
 use crate::support::scheduler::{Framework, info, launch, plain};
 
-/// Clients read these fields without looking whether they are there.
+/// Clients read these fields without checking that they are present.
 #[tokio::test]
 async fn updates_say_where_a_task_runs() {
     let dev = Dev::start_with(1, 1, &["--master-flag", "allocation-interval=50ms"]);
@@ -17,7 +17,7 @@ async fn updates_say_where_a_task_runs() {
     let resources = [plain("cpus", 0.1), plain("mem", 32.0)];
     framework.accept(&[&offer], &[launch("t1", &offer, &resources, "sleep 1000")]).await;
     for state in ["TASK_STARTING", "TASK_RUNNING"] {
-        // The next one, whatever it is: none is left out.
+        // Take the very next update, to check that no state is skipped.
         let status = framework.status("t1").await;
         assert_eq!(
             (&status["state"], &status["source"]),
@@ -35,10 +35,10 @@ async fn updates_say_where_a_task_runs() {
     framework.call("RECONCILE", "reconcile", json!({"tasks": []})).await;
     let status = framework.status("t1").await;
     assert_eq!(status["reason"], "REASON_RECONCILIATION");
-    assert!(status["uuid"].is_null(), "nobody waits for its acknowledgement: {status}");
+    assert!(status["uuid"].is_null(), "a reconciliation update needs no acknowledgement: {status}");
 }
 
-/// Clients that keep no watch over heartbeats subscribe again only after a clean end.
+/// Clients that do not monitor heartbeats resubscribe only after a clean end of the stream.
 #[tokio::test]
 async fn a_master_that_stops_ends_its_streams() {
     let dev = Dev::start(1, 0);
@@ -56,7 +56,7 @@ async fn a_master_that_stops_ends_its_streams() {
     }
     dev.cluster.signal(Member::Master(0), Signal::TERM).unwrap();
     for mut stream in streams {
-        // One that breaks off is an error.
+        // A truncated stream would return an error here.
         while stream.chunk().await.unwrap().is_some() {}
     }
 }

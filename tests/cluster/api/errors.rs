@@ -1,5 +1,5 @@
-//! U02: refusals help. Whatever the reason, the JSON form names the object, what was wanted, what
-//! is available and what stands in the way, with a next step; the plain text is Mesos' class.
+//! U02: error responses are actionable. The JSON form names the object, the requested and available
+//! resources, any blockers, and a next step. The plain form keeps Mesos' message.
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ fn changed(mut resource: Value, pointer: &str, value: Value) -> Value {
     resource
 }
 
-/// Of wrong form: nothing of the state is needed to see it.
+/// Returns requests that fail validation regardless of the state.
 fn of_form(agent: &str) -> Vec<Refusal> {
     let reserve = |resource| operator_call(agent, "RESERVE_RESOURCES", &[resource]);
     let create = |volume| operator_call(agent, "CREATE_VOLUMES", &[volume]);
@@ -66,7 +66,8 @@ fn of_form(agent: &str) -> Vec<Refusal> {
     ]
 }
 
-/// By the state: an agent with a volume v1 of 64 MB, and 64 MB of reserved disk beside it.
+/// Returns requests that conflict with the state: an agent with a 64 MB volume `v1` and another 64
+/// MB of reserved disk.
 fn by_state(agent: &str) -> Vec<Refusal> {
     let call = |kind: &str, resources: &[Value]| operator_call(agent, kind, resources);
     let disk = |amount| reserved("disk", amount);
@@ -122,7 +123,7 @@ async fn u02_every_refusal_names_what_helps() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
-    assert_eq!(dev.last_log().await, index, "a refusal is no log entry");
+    assert_eq!(dev.last_log().await, index, "a rejected request reached the log");
     dev.assert_no_errors();
 }
 
@@ -145,16 +146,16 @@ async fn check(dev: &Dev, agent: &str, is_by_state: bool, refusal: &Refusal) -> 
     let is_full = |key: &str| error[key].as_array().is_some_and(|list| !list.is_empty());
     for key in ["code", "message", "hint"] {
         if !is_text(key) || error[key].to_string().to_lowercase().contains("internal") {
-            return Err(format!("'{key}' says nothing: {text}"));
+            return Err(format!("'{key}' is empty or unhelpful: {text}"));
         }
     }
     if is_by_state && error["agent_id"] != agent {
         return Err(format!("does not name the agent: {text}"));
     }
-    // An empty list is an answer too: nothing of the kind is there.
+    // An empty list is valid: it means that nothing is available or blocking.
     let is_known = error["available"].is_array() && error["blocked_by"].is_array();
     if is_by_state && refusal.status == 409 && !(is_full("wanted") && is_known) {
-        return Err(format!("names no numbers: {text}"));
+        return Err(format!("lacks the quantities: {text}"));
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Events over changes of leader: every subscriber hears each of them once and in order.
+//! Checks that every subscriber receives each event exactly once and in order across leader
+//! failovers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,15 +16,15 @@ use crate::support::load::load;
 
 const SUBSCRIBERS: usize = 100;
 const ROUNDS: usize = 2;
-/// Role of the last reservation, which ends the reading.
+/// The role of the final reservation, whose event stops the readers.
 const LAST: &str = "last";
 
-/// A reader of events that goes on wherever somebody leads.
+/// An event subscriber that resumes from its cursor on the next leader.
 struct Reader {
     http: reqwest::Client,
     masters: Vec<String>,
     after: String,
-    /// Everything that it was told.
+    /// All events received so far.
     heard: Vec<Value>,
 }
 
@@ -34,7 +35,7 @@ impl Reader {
         Self { http, masters, after: after.to_owned(), heard: Vec::new() }
     }
 
-    /// Reads until the event that ends the test.
+    /// Reads events until the final reservation.
     async fn read(mut self) -> Vec<Value> {
         for master in self.masters.clone().iter().cycle() {
             let url = format!("http://{master}/api/v1?holdfast_events=true&after={}", self.after);
@@ -54,7 +55,7 @@ impl Reader {
         unreachable!("there is always a next master")
     }
 
-    /// Follows one stream. Says whether the last event was in it.
+    /// Reads one stream to its end. Returns whether it contained the final event.
     async fn follow(&mut self, mut stream: reqwest::Response) -> bool {
         let mut decoder = Decoder::new(1 << 20);
         while let Ok(Some(bytes)) = stream.chunk().await {
@@ -76,7 +77,7 @@ impl Reader {
     }
 }
 
-/// Ids of the operations that were accepted, in the order in which that was told.
+/// Returns the ids of the accepted operations, in event order.
 fn accepted(events: &[Value]) -> Vec<&str> {
     let operations = events.iter().map(|event| &event["operation_updated"]["operation"]);
     let statuses = operations.map(|operation| &operation["latest_status"]);
@@ -88,7 +89,7 @@ fn accepted(events: &[Value]) -> Vec<&str> {
 async fn every_subscriber_hears_each_event_once_over_killed_leaders() {
     let mut dev = Dev::start(3, 1);
     let (masters, agent) = (dev.cluster.masters(), dev.agent_id(0).await);
-    // The log begins with the cluster, and so does what can be told.
+    // Cursor 0 replays all events since the cluster was created.
     let readers: Vec<_> =
         (0..SUBSCRIBERS).map(|_| tokio::spawn(Reader::new(masters.clone(), "0").read())).collect();
     let end = Arc::new(AtomicBool::new(false));
@@ -128,7 +129,7 @@ async fn every_subscriber_hears_each_event_once_over_killed_leaders() {
     }
     let reference = Reader::new(masters, "0").read().await;
     for events in &heard {
-        assert!(*events == reference, "a subscriber missed something, or heard it twice");
+        assert!(*events == reference, "a subscriber missed an event or received one twice");
     }
     let accepted = accepted(&reference);
     let distinct: BTreeSet<&str> = accepted.iter().copied().collect();

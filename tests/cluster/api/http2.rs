@@ -1,4 +1,4 @@
-//! The API over HTTP/2, where the library does less by itself.
+//! Tests HTTP/2, where the server must handle details that hyper handles itself for HTTP/1.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty};

@@ -1,4 +1,5 @@
-//! A key makes a call one that is done once: its outcome is told again, also by the next leader.
+//! Tests idempotency keys and `If-Match`. A call with a key executes once, and any later leader
+//! returns the same outcome.
 
 use chaos::client::Outcome;
 use chaos::cluster::Member;
@@ -9,8 +10,8 @@ use crate::support::harness::{DEADLINE, Dev, ROLE, operator_call, reserved, volu
 
 const KEY: &str = "idempotency-key";
 
-/// R07: a client whose answer was lost asks again, five times, at a leader that is not the one
-/// which executed the call. One reservation, one operation.
+/// R07: a client retries five times on a new leader. There is still one reservation and one
+/// operation.
 #[tokio::test]
 async fn r07_same_key_is_one_operation_across_a_killed_leader() {
     let dev = Dev::start(3, 1);
@@ -29,12 +30,12 @@ async fn r07_same_key_is_one_operation_across_a_killed_leader() {
     }
     assert_eq!(dev.slave(0).await["reserved_resources"][ROLE]["mem"], 64.0);
 
-    // The key belongs to that call: with another one it is refused, and nothing is done.
+    // Reusing the key with a different body is rejected and has no effect.
     let other = operator_call(&agent, "RESERVE_RESOURCES", &[reserved("mem", 65.0)]);
     dev.post("/api/v1", &headers, &other).await.expect("another body", 422, "");
     assert_eq!(dev.slave(0).await["reserved_resources"][ROLE]["mem"], 64.0);
 
-    // Control: without a key the same call twice is two reservations, which add up.
+    // Control: without a key, repeating the call reserves the amount again.
     assert_eq!(
         dev.operate(0, "RESERVE_RESOURCES", &[reserved("mem", 64.0)]).await,
         Outcome::Accepted
@@ -42,8 +43,8 @@ async fn r07_same_key_is_one_operation_across_a_killed_leader() {
     assert_eq!(dev.slave(0).await["reserved_resources"][ROLE]["mem"], 128.0);
 }
 
-/// A refusal by the state is an outcome too: it is told again even when the call would now be
-/// accepted. Refusals of form are not kept.
+/// A rejection by the state machine is stored under the key, and is returned even if the call would
+/// now succeed. Validation errors are not stored.
 #[tokio::test]
 async fn refusals_by_the_state_are_kept_and_those_of_form_are_not() {
     let dev = Dev::start(1, 1);
@@ -61,7 +62,7 @@ async fn refusals_by_the_state_are_kept_and_those_of_form_are_not() {
     dev.post("/api/v1", &[(KEY, "form")], &good).await.expect("the key is free", 202, "");
 }
 
-/// `If-Match` names the version that the caller has seen.
+/// `If-Match` carries the resource version that the caller has seen.
 #[tokio::test]
 async fn if_match_refuses_what_was_decided_on_another_version() {
     let dev = Dev::start(1, 1);

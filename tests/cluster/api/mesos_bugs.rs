@@ -1,4 +1,4 @@
-//! What a real Mesos was seen doing wrong (spec, observed.md), and what happens here instead.
+//! Checks that Holdfast does not reproduce bugs observed in Mesos.
 
 use chaos::client::wait;
 use chaos::cluster::Member;
@@ -11,7 +11,7 @@ use crate::support::harness::{
 };
 use crate::support::request::once;
 
-/// Observed 4: an operator CREATE of a shared volume that is there already ended the master.
+/// In Mesos, an operator CREATE of an existing shared volume crashes the master.
 #[tokio::test]
 async fn create_of_a_shared_volume_that_exists_is_refused() {
     let dev = Dev::start(1, 1);
@@ -28,7 +28,7 @@ async fn create_of_a_shared_volume_that_exists_is_refused() {
     dev.assert_no_errors();
 }
 
-/// Observed 6: 202 was forgotten when the agent died within the next milliseconds.
+/// Mesos loses an accepted reservation if the agent dies within milliseconds of the 202.
 #[tokio::test]
 async fn reservation_of_an_agent_killed_right_after_the_202_is_there() {
     let mut dev = Dev::start(1, 1);
@@ -56,7 +56,7 @@ async fn reservation_of_an_agent_killed_right_after_the_202_is_there() {
     }
 }
 
-/// Observed 9: one master of three still acted on the unversioned endpoints.
+/// In Mesos, one master of three still serves the unversioned endpoints without a quorum.
 #[tokio::test]
 async fn one_master_of_three_answers_503_on_both_apis() {
     let dev = Dev::start(3, 1);

@@ -1,4 +1,12 @@
-//! Api.
+//! End-to-end tests of the public API.
+//!
+//! - `bad_input.rs`, `errors.rs`, `request_limits.rs`: rejected requests
+//! - `idempotency.rs`, `transactions.rs`: safe writes
+//! - `events.rs`: the event stream across failovers
+//! - `redirects.rs`, `zk.rs`: leader discovery
+//! - `clients.rs`, `http2.rs`, `mesos_bugs.rs`: compatibility, and Mesos bugs that are not
+//!   reproduced
+//! - `security.rs`: TLS, authentication and ACLs
 
 mod bad_input;
 mod clients;

@@ -1,4 +1,4 @@
-//! Masters that do not lead: 307 to the one that does, 503 when none does.
+//! Checks that followers redirect to the leader with 307, and return 503 if there is no leader.
 
 use chaos::client::Outcome;
 use chaos::cluster::Member;
@@ -44,7 +44,7 @@ async fn followers_redirect_and_a_lone_master_serves_nothing() {
         assert_eq!(location(&response), format!("//{}", masters[leader]));
     }
 
-    // Without a quorum nobody leads, and whoever is left says so.
+    // Without a quorum there is no leader, and the remaining master returns 503.
     let left = (leader + 1) % 3;
     for killed in (0..3).filter(|place| *place != left) {
         dev.cluster.signal(Member::Master(killed), Signal::KILL).unwrap();

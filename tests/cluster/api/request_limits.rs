@@ -1,4 +1,5 @@
-//! Oversized requests are refused by the name of their limit, and large ones below it are served.
+//! Checks that an oversized request is rejected with the name of its limit, and that large requests
+//! below the limits are served.
 
 use chaos::client::Outcome;
 use prost::Message as _;
@@ -14,7 +15,7 @@ use tonic::Code;
 use crate::support::harness::{DEADLINE, Dev, ROLE, operator_call};
 use crate::support::scheduler::{Framework, info, launch, plain};
 
-/// `count` single ports that do not touch, each a resource of its own.
+/// Returns `count` non-adjacent ports, each as a separate resource.
 fn ports(count: u64) -> Vec<Value> {
     let port = |number| {
         json!({"name": "ports", "type": "RANGES",
@@ -129,7 +130,7 @@ async fn large_requests_below_the_limits_are_served() {
         ports(5_000).iter().map(|it| it["ranges"]["range"][0].clone()).collect();
     assert_eq!(held[ROLE][0]["ranges"]["range"], json!(expected));
 
-    // Each of these fails, and its report quotes the 5,000 ranges that are free.
+    // Each of these fails, and its error lists the 5,000 free ranges.
     let again = json!({"agent_id": dev.agent_id(0).await, "type": "RESERVE",
         "reserve": {"resources": ports(1)}});
     let transaction = json!({"operations": vec![again; 1_000]});
@@ -141,7 +142,7 @@ async fn large_requests_below_the_limits_are_served() {
     dev.call(0, "UNRESERVE_RESOURCES", &ports(5_000)).await.expect("unreserve", 202, "");
     assert_eq!(dev.slave(0).await["unreserved_resources_full"], before);
 
-    // Resource names in quotas add up over calls.
+    // The limit on resource names in quotas applies across calls.
     dev.post("/api/v1", &[], &quota("a", 0..256)).await.expect("first quota", 200, "");
     dev.post("/api/v1", &[], &quota("b", 100..200)).await.expect("known names", 200, "");
     dev.post("/api/v1", &[], &quota("c", 256..257)).await.expect("a new name", 413, "257");
@@ -168,7 +169,7 @@ async fn patterns_that_are_slow_to_compile_are_refused() {
     answer.expect("subscribe", 200, "33 Unicode classes in case-insensitive regular expressions");
 }
 
-/// Every refused task of an ACCEPT gets its own copy of the message.
+/// The message must stay short, because every rejected task of an ACCEPT gets its own copy.
 #[tokio::test]
 async fn a_refused_task_does_not_quote_the_whole_offer() {
     let dev = Dev::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;ports:[1-20000]"]);

@@ -1,6 +1,5 @@
-//! A cluster that trusts nobody: TLS on every socket, credentials everywhere, access control lists,
-//! and every request on record. Who gets in, what a killed leader and renewed certificates do to
-//! it, and what whoever does not belong there is told.
+//! Tests a fully secured cluster, with TLS on every socket, authentication, ACLs and the audit log.
+//! Covers rejected clients, certificate renewal and leader failover.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::authority::{Age, Authority, Pair};
 use crate::support::harness::{DEADLINE, Dev, assert_success, errors, holdfast, reserved, volume};
 
-/// `other` may reserve nothing; only `ops` may do the rest.
+/// Only `ops` may change anything. `other` may only view roles.
 const ACLS: &str = r#"{
     "permissive": false,
     "view_flags": [{"principals": {"values": ["ops"]}, "flags": {"type": "ANY"}}],
@@ -30,7 +29,7 @@ const ACLS: &str = r#"{
     "access_mesos_logs": [{"principals": {"values": ["ops"]}, "logs": {"type": "ANY"}}],
     "manage_acls": [{"principals": {"values": ["ops"]}, "acls": {"type": "ANY"}}]}"#;
 
-/// What the processes of such a cluster are given.
+/// The certificates, credentials and ACL files of a secured cluster.
 struct Keys {
     dir: TempDir,
     authority: Authority,
@@ -46,7 +45,7 @@ impl Keys {
         let issue = |name| authority.issue(dir.path(), name, Age::Fresh);
         let (server, peer, agent) = (issue("server"), issue("peer"), issue("agent"));
         let keys = Self { dir, authority, server, peer, agent };
-        // As `holdfast auth hash` makes it of the secret "o".
+        // The same hash that `holdfast auth hash` produces for the secret "o".
         let hashed = master::auth::hash("o");
         let credentials = json!({"credentials": [
             {"principal": "ops", "secret": "s3cret"},
@@ -66,7 +65,7 @@ impl Keys {
         fs::write(self.path(name), text).unwrap();
     }
 
-    /// Flags of `holdfast dev` with which nobody gets in unknown.
+    /// Returns the `holdfast dev` flags that require authentication everywhere.
     fn flags(&self) -> Vec<String> {
         let ca = &self.authority.ca;
         let file = |process: &str, name: &str, path: &Path| {
@@ -98,7 +97,7 @@ impl Keys {
     }
 }
 
-/// A command of somebody who trusts `ca`.
+/// Runs a CLI command as `principal`, trusting `ca`. Returns the exit code and all output.
 fn by(dev: &Dev, ca: &Path, (principal, secret): (&str, &str), words: &[&str]) -> (i32, String) {
     let (masters, ca) = (dev.cluster.masters().join(","), ca.display().to_string());
     let who = ["--master", &masters, "--tls-ca", &ca, "--principal", principal, "--secret", secret];
@@ -107,7 +106,7 @@ fn by(dev: &Dev, ca: &Path, (principal, secret): (&str, &str), words: &[&str]) -
     (output.status.code().unwrap(), text)
 }
 
-/// What the listener for `zk://` says of its health, asked by TLS.
+/// Sends `ruok` to the `zk://` listener over TLS and returns the reply.
 async fn zk_health(dev: &Dev, ca: &Path) -> String {
     let argv = dev.cluster.argv(Member::Master(0));
     let address = argv.iter().find_map(|word| word.strip_prefix("--zk-listen=")).unwrap();
@@ -123,7 +122,7 @@ async fn zk_health(dev: &Dev, ca: &Path) -> String {
 
 async fn until_renewed(dev: &Dev) {
     for member in dev.cluster.members() {
-        // Masters have one certificate for everybody and one for their peers.
+        // A master has one certificate for clients and one for its peers.
         let expected = if matches!(member, Member::Master(_)) { 2 } else { 1 };
         let renewed = wait::until("renewed certificates", DEADLINE, async || {
             let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
@@ -163,7 +162,7 @@ async fn life_of_a_volume_where_nobody_gets_in_unknown() {
     let plain = holdfast(&["--master", &dev.cluster.masters()[0], "status"]);
     assert!(errors(&plain).contains("This port speaks TLS"), "{}", errors(&plain));
 
-    // All of them anew, under everybody's eyes.
+    // Renew all certificates while the cluster is running.
     for name in ["server", "peer", "agent"] {
         keys.authority.issue(keys.dir.path(), name, Age::Fresh);
     }
@@ -175,7 +174,7 @@ async fn life_of_a_volume_where_nobody_gets_in_unknown() {
     assert_eq!(operate(0, "UNRESERVE_RESOURCES", reserved("disk", 64.0)).await, Outcome::Accepted);
     let log = |master| fs::read_to_string(dev.cluster.log(Member::Master(master))).unwrap();
     let others: String = (0..3).filter(|master| *master != leader).map(log).collect();
-    assert!(others.contains("a probe found it dead"), "its end was seen at once: {others}");
+    assert!(others.contains("a probe found it dead"), "no probe detected the crash: {others}");
 
     let listed = holdfast_json(&dev, ca, &["-o", "json", "audit", "list", "--limit", "500"]);
     let is_there = |call: &str, outcome: &str| {
@@ -192,8 +191,7 @@ fn holdfast_json(dev: &Dev, ca: &Path, words: &[&str]) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// Lists that were set while the cluster ran hold on every master, and after all of them have
-/// ended.
+/// ACLs that were set at runtime survive a restart of all masters.
 #[tokio::test(flavor = "multi_thread")]
 async fn replaced_lists_survive_a_restart_of_all_masters() {
     let keys = Keys::new();
@@ -213,7 +211,7 @@ async fn replaced_lists_survive_a_restart_of_all_masters() {
     }
     assert_success(&dev.resume());
     assert!(may(&dev));
-    // A leader and one more are enough to serve; the third may need a moment.
+    // Two masters are enough to serve, so the third may still be catching up.
     let verified = wait::until("all records", DEADLINE, async || {
         let (code, told) = by(&dev, ca, ("ops", "s3cret"), &["audit", "verify"]);
         (code == 0 && told.contains("all that answered agree")).then_some(()).ok_or(told)

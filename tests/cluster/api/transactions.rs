@@ -1,5 +1,5 @@
-//! Several operations as one: all or none at commit, in one log entry; PARTIAL when an agent
-//! cannot make a directory; a dry run that writes nothing.
+//! Tests transactions: atomic commit in one log entry, the PARTIAL state when an agent cannot
+//! create a directory, and dry runs.
 
 use std::fs;
 
@@ -47,9 +47,9 @@ async fn all_or_nothing_over_two_agents_and_a_killed_leader() {
         assert_eq!(after["reserved_resources_full"], before["reserved_resources_full"]);
         assert_eq!(after["resource_version"], before["resource_version"]);
     }
-    assert_eq!(dev.last_log().await, index, "a refusal is no log entry");
+    assert_eq!(dev.last_log().await, index, "a rejected request reached the log");
 
-    // Later operations see what earlier ones made.
+    // Later operations see the results of earlier ones.
     let body = json!({"operations": [
         good,
         reserve(two, &[reserved("disk", 64.0)]),
@@ -72,7 +72,7 @@ async fn all_or_nothing_over_two_agents_and_a_killed_leader() {
     assert!(dev.work_dir(1).join("volumes/roles").join(ROLE).join("t1").is_dir());
 }
 
-/// The record of a transaction once no agent owes an answer.
+/// Waits until all agents have reported, and returns the transaction's record.
 async fn settled(dev: &Dev, accepted: &Value) -> Value {
     let path = format!("/api/v1/transactions/{}", accepted["transaction_id"].as_str().unwrap());
     wait::until("the transaction is settled", DEADLINE, async || {
@@ -86,12 +86,13 @@ async fn settled(dev: &Dev, accepted: &Value) -> Value {
     .unwrap()
 }
 
-/// Only CREATE can fail on an agent. The rest of its transaction stands, and the record says so.
+/// Only CREATE can fail on an agent. The other operations stay in effect, and the record shows
+/// PARTIAL.
 #[tokio::test]
 async fn create_that_fails_on_its_agent_makes_it_partial() {
     let dev = Dev::start(1, 2);
     let [one, two] = &agents(&dev).await;
-    // Where the directory of the role would be made stands a file.
+    // Put a file where the role's directory would be created.
     let roles = dev.work_dir(1).join("volumes/roles");
     fs::create_dir_all(&roles).unwrap();
     fs::write(roles.join(ROLE), "in the way").unwrap();
@@ -115,7 +116,7 @@ async fn create_that_fails_on_its_agent_makes_it_partial() {
     assert!(!slave["reserved_resources_full"].to_string().contains("t1"), "{slave}");
     assert_eq!(fs::read_to_string(roles.join(ROLE)).unwrap(), "in the way");
 
-    // The command line says which operation failed, and why.
+    // The CLI reports the partial failure.
     let id = accepted["transaction_id"].as_str().unwrap();
     let output = holdfast(&["--master", &dev.leader_address().await, "operation", "wait", id]);
     assert_eq!(output.status.code(), Some(1), "{}", errors(&output));
@@ -140,7 +141,7 @@ async fn dry_run_answers_and_writes_nothing() {
     assert_eq!(answer["changes"][0]["agent_id"], one.as_str());
     assert!(answer["changes"][0]["added"].to_string().contains("t1"), "{answer}");
 
-    // Every check that fails is told at once, each with its numbers.
+    // All failing checks are reported at once, each with its quantities.
     let wrong = json!({"operations": [
         reserve(one, &[reserved("cpus", 1e6)]),
         reserve(one, &[reserved("cpus", 1.0)]),

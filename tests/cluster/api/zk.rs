@@ -1,5 +1,5 @@
-//! Leader detection by `zk://`: whoever watches learns of the next leader, from the master it is
-//! connected to or from another one, and garbage harms nobody.
+//! Tests leader detection through `zk://`: watchers learn of a new leader, also after reconnecting
+//! to another master, and malformed input affects no other client.
 
 use chaos::client::wait;
 use chaos::cluster::Member;
@@ -13,7 +13,7 @@ use crate::support::harness::{DEADLINE, Dev};
 
 const GROUP: &str = "/mesos";
 
-/// A client that remembers what the protocol has clients remember.
+/// A minimal ZooKeeper client.
 struct Client {
     stream: TcpStream,
     session: Connected,
@@ -21,7 +21,7 @@ struct Client {
 }
 
 impl Client {
-    /// Opens a session, or goes on with one.
+    /// Opens a session, or resumes the session of `before`.
     async fn connect(address: &str, before: Option<&Self>) -> std::io::Result<Self> {
         let mut stream = TcpStream::connect(address).await?;
         let last_zxid = before.map_or(0, |before| before.last_zxid);
@@ -38,7 +38,7 @@ impl Client {
         Ok(Self { stream, session, last_zxid })
     }
 
-    /// The next frame, as an answer to `request`.
+    /// Reads the next frame and decodes it as a reply to `request`.
     async fn next(&mut self, request: &Request) -> std::io::Result<Reply> {
         let frame = read(&mut self.stream).await?;
         let reply = Reply::decode(&frame, request).map_err(std::io::Error::other)?;
@@ -57,7 +57,8 @@ impl Client {
         }
     }
 
-    /// The leader's address; none while nobody leads. Watches the list.
+    /// Returns the leader's address, or `None` if there is no leader, and sets a watch on the
+    /// group.
     async fn leader(&mut self) -> std::io::Result<Option<String>> {
         let path = GROUP.to_owned();
         let children = Request::GetChildren { path, watch: true, with_stat: false };
@@ -69,7 +70,7 @@ impl Client {
         Ok(Some(format!("{}:{}", info["address"]["ip"].as_str().unwrap(), info["port"])))
     }
 
-    /// Waits for events, as long as it takes, until `address` leads.
+    /// Follows watch events until `address` is the leader.
     async fn hears_of(&mut self, address: &str) {
         let hearing = async {
             while self.leader().await.unwrap().as_deref() != Some(address) {
@@ -116,7 +117,7 @@ async fn clients_of_zk_learn_of_the_next_leader() {
     for master in (0..3).filter(|master| *master != leader) {
         clients[master].hears_of(&masters[next]).await;
     }
-    // Whoever was connected to the dead one goes on with another, which tells what was missed.
+    // The dead leader's client resumes its session on another master, which sends the missed event.
     let before = &clients[leader];
     let mut client = Client::connect(&zk(&dev, next), Some(before)).await.unwrap();
     assert_eq!(client.session, before.session);
@@ -129,7 +130,7 @@ async fn clients_of_zk_learn_of_the_next_leader() {
     assert_eq!(client.next(&call.request).await.unwrap().xid, xid::SET_WATCHES);
     client.hears_of(&masters[next]).await;
 
-    // Without a quorum nobody leads.
+    // Without a quorum there is no leader.
     let left = 3 - leader - next;
     dev.cluster.signal(Member::Master(next), Signal::KILL).unwrap();
     let client = &mut clients[left];
@@ -160,7 +161,7 @@ async fn garbage_on_the_port_of_zk_harms_nobody() {
     ] {
         let mut stream = TcpStream::connect(&address).await.unwrap();
         stream.write_all(garbage).await.unwrap();
-        // Closed, with or without a reset for what was not read.
+        // The server closes the connection, with a reset if input was left unread.
         let _ = stream.read_to_end(&mut Vec::new()).await;
         let mut client = Client::connect(&address, None).await.unwrap();
         client.stream.write_all(garbage).await.unwrap();
@@ -168,7 +169,11 @@ async fn garbage_on_the_port_of_zk_harms_nobody() {
     }
     known.hears_of(&dev.cluster.masters()[0]).await;
     for mut stream in idle {
-        assert_eq!(stream.read_to_end(&mut Vec::new()).await.unwrap(), 0, "told nothing");
+        assert_eq!(
+            stream.read_to_end(&mut Vec::new()).await.unwrap(),
+            0,
+            "an idle client received data"
+        );
     }
     let warnings = std::fs::read_to_string(dev.cluster.log(Member::Master(0))).unwrap();
     assert!(!warnings.contains(" WARN "), "{warnings}");

@@ -1,4 +1,4 @@
-//! `holdfast debug bundle`: what is in the archive, and what is not.
+//! Checks that `holdfast debug bundle` collects diagnostics and no secrets.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::support::harness::{DEADLINE, Dev, ROLE, assert_success, holdfast};
 
-/// The files of an archive, by name.
+/// Returns the files of an archive, by name.
 fn unpacked(archive: &Path) -> BTreeMap<String, String> {
     let mut archive = tar::Archive::new(GzDecoder::new(File::open(archive).unwrap()));
     let entries = archive.entries().unwrap().map(|entry| {
@@ -43,7 +43,7 @@ async fn a_bundle_has_what_helps_and_no_secret() {
     let label = "db_password=hunter2";
     let what = ["--role", ROLE, "--resources", "cpus:1", "--label", label, "--wait"];
     run(&[&["reservation", "create", "--agent", "S0"][..], &what].concat());
-    // A master that is down is what one asks for help about.
+    // Bundles are typically collected while a master is down.
     let follower = (dev.leader().await + 1) % 3;
     dev.cluster.signal(Member::Master(follower), Signal::KILL).unwrap();
     dev.cluster.ended(&[Member::Master(follower)], DEADLINE).await.unwrap();

@@ -1,4 +1,4 @@
-//! Clusters with a name, as an operator keeps and uses them.
+//! Tests `holdfast context`, which stores connection settings under a name.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::Output;
 
 use crate::support::harness::{Dev, assert_success, command, errors};
 
-/// Runs a command of somebody whose files are in `home`.
+/// Runs a command with `home` as the configuration directory.
 fn run(home: &Path, line: &str) -> Output {
     let words: Vec<&str> = line.split_whitespace().collect();
     command(&words).env("XDG_CONFIG_HOME", home).output().unwrap()
@@ -18,7 +18,7 @@ fn text(home: &Path, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The only line that a command with a mistake says.
+/// Runs a command that must fail with a one-line usage error, and returns that line.
 fn mistake(home: &Path, line: &str) -> String {
     let output = run(home, line);
     assert_eq!(output.status.code(), Some(2), "{line}: {}", errors(&output));
@@ -43,14 +43,14 @@ async fn a_cluster_has_a_name() {
     assert!(text(home, "--context here status").contains("leader"));
     text(home, "context use here");
     assert!(text(home, "status").contains("leader"));
-    // Who asks is known from there, too.
+    // The context also supplies the principal.
     text(home, "reservation create --agent S0 --role ads --resources cpus:1");
     assert!(text(home, "-o json reservation list").contains("\"ops\""));
     let list = text(home, "context list");
     assert!(list.contains(&masters) && !list.contains("word"), "{list}");
     assert!(fs::read_to_string(&file).unwrap().contains("# Mine.\n"));
 
-    // What is typed goes before what is kept, and a context that is asked for before the others.
+    // Flags override the context, and `--context` overrides the current context.
     assert!(text(home, "--master 127.0.0.1:1 server status").contains("refused"));
     assert!(text(home, "--context gone server status").contains("refused"));
     assert!(text(home, &format!("--context gone --master {masters} status")).contains("leader"));

@@ -1,4 +1,4 @@
-//! `holdfast dev stop` leaves nothing that runs, also of an agent that is dead already.
+//! Checks that `holdfast dev stop` ends all tasks, including those of a dead agent.
 
 use std::fs;
 use std::path::Path;
@@ -30,5 +30,5 @@ async fn tasks_of_a_dead_agent_end_with_the_cluster() {
     let process = format!("/proc/{pid}");
     assert!(Path::new(&process).exists(), "a task outlives its agent");
     assert_success(&holdfast(&["dev", "stop", "--dir", dev.dir().to_str().unwrap()]));
-    assert!(!Path::new(&process).exists(), "and not its cluster");
+    assert!(!Path::new(&process).exists(), "the task survived dev stop");
 }

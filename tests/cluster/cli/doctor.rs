@@ -1,5 +1,5 @@
-//! `holdfast doctor` before and after something broke, and the numbers by which a cluster is
-//! watched.
+//! Tests `holdfast doctor` and `holdfast status` before and after a failure, and the resource
+//! metrics.
 
 use chaos::client::wait;
 use chaos::cluster::Member;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::support::harness::{DEADLINE, Dev, holdfast, reserved};
 
-/// Status and findings. What it says of the speed of this machine's disk is no matter here.
+/// Returns the exit code and findings, without findings about this machine's disk speed.
 fn doctor(masters: &str) -> (Option<i32>, Vec<String>) {
     let output = holdfast(&["--master", masters, "-o", "json", "doctor"]);
     let said: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -23,8 +23,8 @@ async fn what_is_wrong_is_named() {
     let dev = Dev::start(3, 1);
     let leader = dev.leader().await;
     let follower = (leader + 1) % 3;
-    // The others are found by the one that is given. Features come into force a moment after the
-    // start.
+    // Doctor discovers the other masters from the given one. The feature level is raised shortly
+    // after startup.
     wait::until("nothing is wrong", DEADLINE, async || {
         let (_, findings) = doctor(&dev.cluster.masters()[leader]);
         if findings.is_empty() { Ok(()) } else { Err(format!("{findings:#?}")) }

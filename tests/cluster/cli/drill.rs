@@ -1,5 +1,4 @@
-//! The drills and the bench themselves: a round of each ends without a violation, with credentials
-//! or without.
+//! Smoke tests for the drills and benchmarks: a short run of each ends without a violation.
 
 use std::fs;
 use std::path::Path;
@@ -41,7 +40,7 @@ async fn framework_failover_finds_nothing() {
     assert!(table.contains(" 0 violations"), "{table}");
 }
 
-/// Three masters become five and then three others, whose processes can be started again.
+/// Grows three masters to five, shrinks to three new ones, and checks that those can be restarted.
 #[tokio::test]
 async fn replace_members_finds_nothing() {
     let mut dev = Dev::start(3, 1);
@@ -58,8 +57,8 @@ async fn replace_members_finds_nothing() {
     dev.leader().await;
 }
 
-/// A few seconds of noise. Whether it costs an election is the long run's matter: here the drill
-/// must only say how many there were.
+/// Runs a few seconds of CPU and disk load. Only a long run can show whether load causes elections;
+/// this test checks that the drill reports the count.
 #[tokio::test]
 async fn quiet_leader_counts_elections() {
     let dev = Dev::start(3, 1);
@@ -72,7 +71,7 @@ async fn quiet_leader_counts_elections() {
     assert!(!said.contains(" 0 acknowledged"), "{said}");
 }
 
-/// Two rounds of each drill on agents, one after the other on one cluster.
+/// Runs two rounds of each agent drill in sequence on one cluster.
 #[tokio::test]
 async fn drills_on_agents_find_nothing() {
     let flags =
@@ -96,7 +95,7 @@ async fn drills_on_agents_find_nothing() {
     }
 }
 
-/// A few seconds of storm, with a report.
+/// Runs the storm drill for a few seconds and checks its report.
 #[tokio::test]
 async fn storm_finds_nothing() {
     let dev = Dev::start_with(3, 3, &["--master-flag", "allocation-interval=100ms"]);
@@ -109,7 +108,7 @@ async fn storm_finds_nothing() {
     assert!(page.contains("Nothing was lost") && page.contains("<svg"), "{page}");
 }
 
-/// Ctrl-C once left a storm's lines cut, and was not heard at all by a run with its own cluster.
+/// Ctrl-C stops a run, which must heal its faults and remove its reservations.
 #[tokio::test]
 async fn interrupted_run_leaves_the_cluster_in_order() {
     let dev = Dev::start(3, 1);
@@ -131,8 +130,8 @@ async fn interrupted_run_leaves_the_cluster_in_order() {
     assert_eq!(dev.read("/api/v1/reservations").await, Value::Array(Vec::new()));
 }
 
-/// Somebody takes reserved disk away behind the drill's back, as a master would that loses what it
-/// acknowledged: the drill must say so.
+/// Unreserves some of the drill's disk, as if a master had lost an acknowledged write. The drill
+/// must report it.
 #[tokio::test(flavor = "multi_thread")]
 async fn planted_loss_is_reported() {
     let dev = Dev::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
@@ -157,14 +156,14 @@ fn storm(dev: &Dev, report: &Path) -> Output {
     holdfast(&["drill", "run", "storm", "--minutes=0.1", "--dir", dir, "--report", report])
 }
 
-/// Unreserves a part of what a drill has reserved, as soon as there is any.
+/// Unreserves part of a drill's reservation as soon as one exists.
 async fn take_away(dev: &Dev) {
     wait::until("disk of a drill", DEADLINE, async || {
         for address in dev.cluster.masters() {
             let Ok(slaves) = dev.client.get(&address, "/slaves").await else { continue };
             let reserved = slaves["slaves"].as_array().into_iter().flatten().find_map(|slave| {
                 let all = slave["reserved_resources_full"]["drill"].as_array()?;
-                // The bank's disk, which no customer takes out.
+                // Pick the large reservation of the bank workload, whose total must stay constant.
                 let plain = all.iter().find(|held| {
                     held["disk"].is_null() && held["scalar"]["value"].as_f64() > Some(100.0)
                 })?;
@@ -183,7 +182,7 @@ async fn take_away(dev: &Dev) {
     .unwrap();
 }
 
-/// Each bench measures something, leaves nothing behind, and fails no call.
+/// Each benchmark completes operations without errors and cleans up after itself.
 #[tokio::test]
 async fn benches_of_calls_leave_everything_as_it_was() {
     let dev = Dev::start(3, 2);
@@ -222,7 +221,7 @@ async fn benches_of_calls_leave_everything_as_it_was() {
     assert_eq!(ways, ["killed", "frozen", "stopped", "transferred"]);
     for run in runs.as_array().unwrap() {
         assert_eq!(run["gaps_ms"].as_array().unwrap().len(), 1, "{run}");
-        // Masters hold what meets a change of leader for a second; a busy machine may need more.
+        // Masters hold a call for one second during a failover. A busy machine may need longer.
         let is_too_busy = run["worst_ms"].as_f64() >= Some(1000.0);
         assert!(run["failed"] == 0 || is_too_busy, "{run}");
     }
@@ -231,7 +230,7 @@ async fn benches_of_calls_leave_everything_as_it_was() {
     assert_eq!(held, Value::Array(Vec::new()));
 }
 
-/// The emulated agents get all they should, and come back to another leader.
+/// Emulated agents get their offers and tasks, and reregister with a new leader.
 #[tokio::test]
 async fn s02_a_herd_of_agents_comes_back_without_a_log_entry() {
     let dev = Dev::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
@@ -241,7 +240,7 @@ async fn s02_a_herd_of_agents_comes_back_without_a_log_entry() {
         holdfast(&[&["bench", "agents", "--dir", dir.to_str().unwrap()][..], &counts].concat());
     let numbers = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{numbers}{}", errors(&output));
-    // An agent of a busy machine may have come back more than once; none has changed.
+    // On a busy machine an agent may reregister more than once, but none may count as changed.
     for line in [
         "offers to 3 frameworks",
         "40 tasks run",

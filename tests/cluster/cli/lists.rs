@@ -1,5 +1,5 @@
-//! Lists of the command line against a live cluster: what is selected, in which order and form,
-//! and that they can be watched.
+//! Tests the list commands against a live cluster: filtering, sorting, output formats and
+//! `--watch`.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 use crate::cli::operator::Operator;
 use crate::support::harness::{Dev, ROLE, command};
 
-/// One of two agents, with a reservation and a volume on it.
+/// An agent with one reservation and one volume.
 struct Holder {
-    /// The end of its id.
+    /// The last component of the agent's id.
     agent: String,
     reservation: String,
 }
 
-/// Gives both agents a reservation and a volume; the first one the larger.
+/// Creates a reservation and a volume on both agents. The first agent's are larger.
 fn furnish(operator: &Operator) -> Vec<Holder> {
     let agents = operator.json("agent list");
     let agents = agents.as_array().unwrap().iter().zip([("prod", 512), ("test", 64)]);
@@ -63,7 +63,7 @@ async fn lists_are_selected_and_sorted() {
     let yaml = operator.text("-o yaml volume list --label env=prod");
     assert!(yaml.starts_with("---\n- ") && yaml.contains("\n  id: prod\n"), "{yaml}");
 
-    // The first letters of a reservation's id are enough.
+    // A prefix of a reservation id is enough.
     let short = &holders[0].reservation[..12];
     let said = operator.text(&format!("reservation delete {short} --dry-run"));
     assert!(said.contains(&holders[0].agent) && said.contains("- disk"), "{said}");
@@ -76,7 +76,7 @@ async fn a_list_is_watched_until_ctrl_c() {
     let arguments = ["--master", &masters, "agent", "list", "--watch", "100ms"];
     let mut watching = command(&arguments).stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(watching.stdout.take().unwrap()).lines();
-    // The reader stays: without one the command ends by itself.
+    // Keep the pipe open, because the command exits when its reader closes it.
     let mut headers = lines.map(Result::unwrap).filter(|line| line.starts_with("ID "));
     assert_eq!(headers.by_ref().take(3).count(), 3);
     process::signal(watching.id(), Signal::INT).unwrap();

@@ -1,4 +1,4 @@
-//! What processes log, for programs that read it.
+//! Tests the format and content of process logs.
 
 use std::fs;
 
@@ -49,7 +49,7 @@ async fn agents_that_leave_in_order_do_not_warn() {
     }
 }
 
-/// The log of a process, once these words stand in it.
+/// Waits until a process's log contains `words`, and returns the log.
 async fn log_with(dev: &Dev, member: Member, words: &str) -> String {
     let look = async || {
         let log = fs::read_to_string(dev.cluster.log(member)).unwrap();

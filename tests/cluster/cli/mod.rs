@@ -1,4 +1,11 @@
-//! Cli.
+//! End-to-end tests of the command line.
+//!
+//! - `operator.rs`, `lists.rs`, `purges.rs`, `rules.rs`: operator commands
+//! - `contexts.rs`, `terminal.rs`: client configuration, colours and completion
+//! - `startup.rs`, `dev_stop.rs`, `logs.rs`: starting, stopping and logging
+//! - `doctor.rs`, `bundle.rs`: diagnostics
+//! - `drill.rs`: drills and benchmarks
+//! - `tour.rs`: replays `docs/getting-started.md`
 
 mod bundle;
 mod contexts;

@@ -1,4 +1,4 @@
-//! The operator commands against a live cluster: what they do, print and exit with.
+//! Tests the effects, output and exit codes of the operator commands against a live cluster.
 
 use std::process::Output;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::support::harness::{Dev, ROLE, errors, holdfast};
 
-/// Gives commands to a cluster.
+/// Runs CLI commands against a cluster.
 pub(crate) struct Operator {
     masters: String,
 }
@@ -22,7 +22,7 @@ impl Operator {
         holdfast(&arguments)
     }
 
-    /// What a command prints that succeeds.
+    /// Runs a command that must succeed, and returns its stdout.
     pub(crate) fn text(&self, line: &str) -> String {
         let output = self.run(line);
         assert!(output.status.success(), "{line}: {}", errors(&output));
@@ -33,10 +33,10 @@ impl Operator {
         serde_json::from_str(&self.text(&format!("-o json {line}"))).unwrap()
     }
 
-    /// The exit code.
+    /// Runs a command and returns its exit code.
     pub(crate) fn code(&self, line: &str) -> i32 {
         let output = self.run(line);
-        // One line, and below it what the master tells beyond that.
+        // An error is one line, followed only by indented details from the master.
         let text = errors(&output);
         assert!(text.lines().skip(1).all(|line| line.starts_with("  ")), "{line}: {text}");
         output.status.code().unwrap()
@@ -46,7 +46,7 @@ impl Operator {
 #[tokio::test]
 async fn a_volume_by_command_line() {
     let dev = Dev::start(3, 2);
-    // A follower comes first in the list: the commands find the leader by themselves.
+    // List a follower first, to check that commands find the leader.
     let mut masters = dev.cluster.masters();
     let leader = dev.leader().await;
     masters.swap(2, leader);
@@ -89,7 +89,7 @@ async fn a_volume_by_command_line() {
     let delete = format!("reservation delete --agent {agent} --role {ROLE}");
     assert_eq!(operator.code(&format!("{delete} --resources disk:512")), 5);
     assert_eq!(operator.code(&format!("volume create {volume} --size 1 --path data")), 1);
-    assert_eq!(operator.code(&format!("volume destroy {volume}")), 2, "it does not ask a pipe");
+    assert_eq!(operator.code(&format!("volume destroy {volume}")), 2, "must not prompt on a pipe");
     resize(&operator, &volume);
     assert!(operator.text(&format!("volume destroy {volume} --dry-run")).contains("- disk"));
     operator.text(&format!("volume destroy {volume} --yes --wait"));
@@ -107,7 +107,7 @@ async fn a_volume_by_command_line() {
     assert_eq!(operator.code("operation inspect no-such-operation"), 1);
 }
 
-/// Two agents say why not; one of them, `id`, has a volume `v1`.
+/// Checks `explain` on two agents, of which `id` has the volume `v1`.
 fn explain(operator: &Operator, id: &str) {
     let check = |finding: &Value| (finding["agent_id"]["value"] == id, finding["check"].clone());
     let checks = |line: &str| -> Vec<(bool, Value)> {
@@ -136,7 +136,7 @@ fn resize(operator: &Operator, volume: &str) {
     assert_eq!(size(), 160.0);
 }
 
-/// Place of the agent with that id in the cluster's list.
+/// Returns the index of the agent with `id` in the cluster layout.
 async fn place(dev: &Dev, id: &str) -> usize {
     for place in 0..dev.cluster.layout().agents.len() {
         if dev.agent_id(place).await == id {
@@ -152,7 +152,7 @@ fn no_leader_is_exit_3() {
     assert_eq!(output.status.code(), Some(3), "{}", errors(&output));
 }
 
-/// A volume that is protected, thrown away and had back.
+/// Protects, unprotects, trashes and restores a volume.
 fn safeguards(operator: &Operator, volume: &str) {
     let state = || operator.text("-o wide volume list");
     operator.text(&format!("volume protect {volume}"));

@@ -1,4 +1,4 @@
-//! Purges and times to live by command, on real agents' disks.
+//! Tests purges and reservation TTLs through the CLI, with real agents.
 
 use chaos::client::wait;
 use chaos::cluster::Member;
@@ -73,8 +73,9 @@ async fn a_reservation_lives_for_its_time() {
     operator.text(&format!("reservation renew {}", left[0]["reservation_id"].as_str().unwrap()));
 }
 
-/// S01: one agent holds thousands of reservations and volumes that all differ, keeps them over the
-/// death of everything, and gives them back. What an operation costs then is for `--bench apply`.
+/// S01: one agent holds thousands of distinct reservations and volumes, keeps them when all
+/// processes are killed, and releases them in a purge. `--bench apply` measures the cost per
+/// operation at this size.
 #[tokio::test]
 async fn s01_thousands_of_things_on_one_agent_come_and_go() {
     let mut dev = Dev::start_with(1, 1, &["--agent-resources=cpus:1;disk:5000"]);
@@ -87,7 +88,8 @@ async fn s01_thousands_of_things_on_one_agent_come_and_go() {
     let volumes: Vec<Value> =
         (0..2_000).map(|n| labelled(volume(&format!("v{n}"), 1.0), n)).collect();
     let agent = dev.agent_id(0).await;
-    // Each call has to take what it needs from one of them, and the next one is offered the rest.
+    // With many frameworks, each call must rescind an offer, and the remainder is offered to the
+    // next framework.
     let mut frameworks = Vec::new();
     for number in 0..100 {
         frameworks.push(Framework::subscribe(&dev, &format!("other-{number}")).await);

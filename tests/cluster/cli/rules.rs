@@ -1,5 +1,5 @@
-//! Quota, weights and maintenance over the whole product: by command line, and through the loss
-//! of every process (F02).
+//! Tests quota, weights and maintenance through the CLI, and that quota and weights survive the
+//! loss of every process (F02).
 
 use chaos::client::wait;
 use chaos::cluster::Member;
@@ -36,7 +36,7 @@ async fn quota_and_weights_by_command_line() {
     assert_eq!(run("quota set web --guarantee cpus:5"), Err(1));
     assert_eq!(run("quota set web"), Err(2));
     assert_eq!(run("quota set a/b --limit cpus:1"), Err(1));
-    assert_eq!(run("quota remove ads"), Err(2), "it does not ask a pipe");
+    assert_eq!(run("quota remove ads"), Err(2), "must not prompt on a pipe");
     assert_eq!(run("quota remove ads --yes").unwrap().trim(), "committed");
     assert_eq!(run("quota remove ads --yes"), Err(1));
 
@@ -49,8 +49,8 @@ async fn quota_and_weights_by_command_line() {
     dev.assert_no_errors();
 }
 
-/// F02: every process is killed and the masters come back alone; with no agent and no framework
-/// they know quota, weights and reservations, and the same when the agent is back.
+/// F02: after every process is killed, the masters alone restore quota, weights and reservations.
+/// Nothing changes when the agent returns.
 #[tokio::test]
 async fn f02_rules_outlive_every_process() {
     let mut dev = Dev::start_with(3, 1, &["--agent-resources", "cpus:4;mem:1024;disk(ads):100"]);
@@ -76,7 +76,7 @@ async fn f02_rules_outlive_every_process() {
     assert_eq!(dev.read("/roles").await, before[0]);
 }
 
-/// A machine goes down by command, and its agent comes back when it is up.
+/// `maintenance start` removes a machine's agent, and the agent returns after `maintenance stop`.
 #[tokio::test]
 async fn maintenance_by_command_line() {
     let dev = Dev::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;disk(ads):100"]);
@@ -91,11 +91,11 @@ async fn maintenance_by_command_line() {
     let listed = run("maintenance schedule").unwrap();
     assert!(listed.contains(&host) && listed.contains("5s"), "{listed}");
     assert!(run("maintenance status").unwrap().contains("draining"));
-    assert_eq!(run(&format!("maintenance start {host}")), Err(2), "it does not ask a pipe");
+    assert_eq!(run(&format!("maintenance start {host}")), Err(2), "must not prompt on a pipe");
     assert_eq!(run(&format!("maintenance start {host} --yes")).unwrap().trim(), "committed");
     assert!(run("maintenance status").unwrap().contains("down"));
     let slaves = dev.client.get(&dev.leader_address().await, "/slaves").await.unwrap();
-    assert_eq!(slaves["slaves"], json!([]), "the agent is out at once");
+    assert_eq!(slaves["slaves"], json!([]), "the agent is removed at once");
     assert_eq!(run(&format!("maintenance stop {host}")).unwrap().trim(), "committed");
     wait::until("the agent is back", DEADLINE, async || match dev.slave(0).await["active"] {
         Value::Bool(true) => Ok(()),

@@ -1,5 +1,5 @@
-//! How processes start and refuse to: flags, ports, directories of somebody else, and `dev` on a
-//! directory it has seen before.
+//! Tests startup errors (invalid flags, used ports, foreign or corrupt work directories) and
+//! `holdfast dev` on an existing directory.
 
 use std::fs;
 use std::net::TcpListener;
@@ -64,7 +64,7 @@ fn master(port: u16, dir: &Path, id: &str) -> Output {
     ])
 }
 
-/// The last line of a process that logs before it fails.
+/// Returns the last line of stderr, for a process that logs before it fails.
 fn last_line(output: &Output) -> String {
     errors(output).trim().lines().last().unwrap_or_default().to_owned()
 }

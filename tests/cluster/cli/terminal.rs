@@ -1,5 +1,5 @@
-//! What somebody at a terminal has, and a pipe has not: colours, a line that tells what goes on,
-//! and command lines that the shell completes with what the cluster has.
+//! Tests terminal features: colours, table width, progress lines, shell completion and the escaping
+//! of control characters.
 
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
@@ -15,24 +15,25 @@ use crate::support::harness::{
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holdfast");
 
-/// Where a shell looks for programs: first for the built one.
+/// Returns a `PATH` that starts with the directory of the built binary.
 fn path() -> String {
     let folder = PROGRAM.trim_end_matches("/holdfast");
     format!("{folder}:{}", std::env::var("PATH").unwrap_or_default())
 }
 
-/// A terminal in which a command runs.
+/// A command running in a pseudo-terminal.
 struct Terminal {
     child: Child,
-    /// What it has shown.
+    /// The output so far.
     shown: String,
 }
 
 impl Terminal {
-    /// None where `script`, which makes terminals, is missing; a run says so in one line.
+    /// Runs `line` under `script`. Reports a skipped test and returns `None` if that is not
+    /// installed.
     fn open(line: &str) -> Option<Self> {
         let mut command = Command::new("script");
-        // What never shows up is not waited for for ever.
+        // Limit the wait for output that never appears.
         let line = format!("timeout --foreground 120 {line}");
         without_flags(&mut command).args(["-qec", &line, "/dev/null"]);
         command.env("TERM", "xterm").env_remove("NO_COLOR");
@@ -50,7 +51,7 @@ impl Terminal {
         self.child.stdin.as_mut().unwrap().write_all(keys.as_bytes()).unwrap();
     }
 
-    /// Waits until it shows something more; false when it ended before.
+    /// Reads until new output contains `text`. Returns false if the command exits first.
     fn shows(&mut self, text: &str) -> bool {
         let begun = self.shown.len();
         let mut bytes = [0; 4096];
@@ -67,7 +68,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may already have exited.
         let _ = self.child.kill();
         self.child.wait().unwrap();
     }
@@ -128,7 +129,7 @@ async fn what_takes_long_is_told() {
     let dev = Dev::start(1, 1);
     let agent = dev.agent_id(0).await;
     let operator = Operator::of(&dev);
-    // It stands still: what is reserved stays pending.
+    // Pause the agent so that the reservation stays pending.
     dev.cluster.signal(Member::Agent(0), Signal::STOP).unwrap();
     let line = format!("reservation create --agent {agent} --role {ROLE} --resources cpus:1");
     let id = operator.json(&line)["operation_id"].as_str().unwrap().to_owned();
@@ -172,12 +173,12 @@ async fn a_shell_completes_what_the_cluster_has() {
     assert_eq!(offered_operations.iter().collect::<Vec<_>>(), operations.collect::<Vec<&Value>>());
     assert_eq!(offered("reservation delete rsv-").len(), 1);
     assert_eq!(offered("statu"), ["status"]);
-    // Nobody answers, and nobody complains.
+    // If no master responds, completion prints nothing.
     let output =
         holdfast(&["__complete", "holdfast", "--master=127.0.0.1:1", "volume", "inspect", "v"]);
     assert!(output.status.success() && output.stdout.is_empty() && output.stderr.is_empty());
 
-    // The same by the key, in a real one. It breaks the address at its colon.
+    // Repeat with the Tab key in a real bash, which splits the address at its colon.
     let Some(mut shell) = Terminal::open("env 'PS1=ready> ' bash --norc --noprofile -i") else {
         return;
     };
@@ -227,7 +228,7 @@ async fn control_characters_of_a_label_are_escaped_everywhere() {
     }
     let listed = Operator::of(&dev).json("reservation list");
     assert!(listed.to_string().contains(&json!(LABEL).to_string()), "{listed}");
-    // The logging library has escapes of its own for some characters of a message.
+    // The logging library uses its own escapes for some characters.
     let log = std::fs::read_to_string(dev.cluster.log(Member::Master(0))).unwrap();
     check("log", &log.replace(r"\x", r"\u00").replace(r"\u{9b}", r"\u009b"));
 }

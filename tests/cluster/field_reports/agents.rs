@@ -1,4 +1,4 @@
-//! Field reports about agents that are away, drained or gone: V06, V08, A11, A14 and A15.
+//! Field reports about disconnected, drained and gone agents: V06, V08, A11, A14 and A15.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,8 @@ use crate::support::scheduler::{
     Framework, amount, create, launch, plain, reserve, reserved_for, volume_for,
 };
 
-/// Agents that are silent for two seconds are away, and unreachable soon after.
+/// Short timeouts: a silent agent is disconnected after two seconds, and marked unreachable soon
+/// after.
 pub(crate) const FLAGS: [&str; 8] = [
     "--master-flag",
     "allocation-interval=50ms",
@@ -28,12 +29,12 @@ pub(crate) const FLAGS: [&str; 8] = [
 
 const UNKNOWN: &str = "No agent found with specified ID";
 
-/// A call about a whole agent.
+/// Builds an operator call whose only argument is an agent id.
 fn about(kind: &str, agent_id: &str) -> Value {
     json!({"type": kind, kind.to_lowercase(): {"agent_id": {"value": agent_id}}})
 }
 
-/// Waits until `/slaves` shows what is wanted.
+/// Polls `/slaves` until `wanted` returns `Some`.
 async fn shown<T>(dev: &Dev, what: &str, wanted: impl Fn(&Value) -> Option<T>) -> T {
     wait::until(what, DEADLINE, async || {
         let slaves = dev.read("/slaves").await;
@@ -43,7 +44,7 @@ async fn shown<T>(dev: &Dev, what: &str, wanted: impl Fn(&Value) -> Option<T>) -
     .unwrap()
 }
 
-/// The entry of an agent in one of the lists.
+/// Returns an agent's entry in one of the lists of `/slaves`.
 fn listed(slaves: &Value, list: &str, agent_id: &str) -> Option<Value> {
     let entries = slaves[list].as_array()?;
     entries.iter().find(|entry| entry["id"] == agent_id).cloned()
@@ -79,7 +80,7 @@ async fn task_on_volume(framework: &mut Framework, task_id: &str, command: &str)
     framework.reaches(task_id, "TASK_RUNNING").await;
 }
 
-/// Waits for an offer with the volume `v1`; it must be in there once.
+/// Waits for an offer with the volume `v1`, and asserts that it appears only once.
 async fn offered_volume(framework: &mut Framework) {
     loop {
         let offers = framework.offers().await;
@@ -91,7 +92,7 @@ async fn offered_volume(framework: &mut Framework) {
     }
 }
 
-/// The process that a task wrote into its volume.
+/// Returns the `/proc` path of the pid that a task wrote into its volume.
 async fn process_of_task(dev: &Dev) -> PathBuf {
     let file = volume_folder(dev).join("pid");
     wait::until("the task's process", DEADLINE, async || {
@@ -103,8 +104,8 @@ async fn process_of_task(dev: &Dev) -> PathBuf {
     .unwrap()
 }
 
-/// V06: unreachable is not gone. What the agent holds stays listed, no call touches it, and it
-/// comes back with the agent, once.
+/// V06: an unreachable agent is not gone. Its volumes stay listed, cannot be changed, and are
+/// offered once when it returns.
 #[tokio::test]
 async fn v06_volumes_of_an_unreachable_agent_come_back_with_it() {
     let dev = Dev::start_with(1, 1, &FLAGS);
@@ -139,8 +140,8 @@ async fn v06_volumes_of_an_unreachable_agent_come_back_with_it() {
     dev.assert_no_errors();
 }
 
-/// V08: a gone agent takes its volumes out of every list but the one of what was, and never comes
-/// back; the data on its disk is nobody's to remove.
+/// V08: a gone agent's volumes are listed only in its tombstone. The agent cannot return, and its
+/// data stays on disk.
 #[tokio::test]
 async fn v08_a_gone_agent_takes_its_volumes_along() {
     let mut dev = Dev::start_with(1, 2, &FLAGS);
@@ -166,7 +167,7 @@ async fn v08_a_gone_agent_takes_its_volumes_along() {
         holdfast(&[&["--master", address.as_str(), "agent", "gone", id.as_str()], further].concat())
     };
     let unsure = gone(&[]);
-    assert_eq!(unsure.status.code(), Some(2), "nobody was asked: {}", errors(&unsure));
+    assert_eq!(unsure.status.code(), Some(2), "must require --yes: {}", errors(&unsure));
     assert_success(&gone(&["--dry-run"]));
     assert_eq!(dev.read("/api/v1/volumes").await.as_array().unwrap().len(), 100);
     assert_success(&gone(&["--yes"]));
@@ -187,7 +188,7 @@ async fn v08_a_gone_agent_takes_its_volumes_along() {
     assert_eq!(slaves["slaves"].as_array().unwrap().len(), 1, "{slaves}");
 }
 
-/// V08: what a gone agent held counts for its role's quota no more: the room is free again.
+/// V08: a gone agent's reservations no longer count against the role's quota.
 #[tokio::test]
 async fn v08_quota_of_a_gone_agent_is_free_again() {
     let dev = Dev::start_with(1, 2, &FLAGS);
@@ -212,15 +213,15 @@ async fn v08_quota_of_a_gone_agent_is_free_again() {
     shown(100.0).await;
     dev.post("/api/v1", &[], &about("MARK_AGENT_GONE", &id)).await.expect("gone", 200, "");
     shown(0.0).await;
-    // As much again for the role elsewhere, offered and reserved within its limit.
+    // The role can be offered the same amount on another agent.
     let mut framework = Framework::subscribe(&dev, "ads").await;
     let offers = framework.offers().await;
     let disk = offers.iter().map(|offer| amount(&offer["resources"], "disk")).sum::<f64>();
     assert_eq!(disk, 100.0, "{offers:?}");
 }
 
-/// A11: a drain outlives the agent's absence and the leader; it ends when the agent is back and
-/// its tasks have ended, and until somebody reactivates the agent nothing of it is offered.
+/// A11: a drain survives an unreachable agent and a leader failover. It completes once the agent is
+/// back and its tasks have ended. Nothing is offered until the agent is reactivated.
 #[tokio::test]
 async fn a11_a_drain_outlives_absence_and_leader() {
     let dev = Dev::start_with(3, 1, &FLAGS);
@@ -258,8 +259,8 @@ async fn a11_a_drain_outlives_absence_and_leader() {
     active(&dev, &id).await;
 }
 
-/// A14: an agent that died is unreachable although the leader that waited for it died, too; and
-/// it is active again when it returns at another address.
+/// A14: a dead agent is marked unreachable even if the leader fails during the timeout. It becomes
+/// active again when it returns at another address.
 #[tokio::test]
 async fn a14_absence_and_return_converge_under_another_leader() {
     let flags = FLAGS.map(|flag| flag.replace("timeouts=1", "timeouts=4"));
@@ -285,7 +286,7 @@ async fn a14_absence_and_return_converge_under_another_leader() {
     for argument in &mut layout.agents[0].argv {
         *argument = argument.replace(&old, &new);
     }
-    // A name that follows from the address is another name, and not the same agent.
+    // Pin the hostname. A hostname derived from the new address would make it a different agent.
     layout.agents[0].argv.push("--hostname=127.0.0.1".to_owned());
     layout.agents[0].http.clone_from(&new);
     dev.cluster = Cluster::new(dev.dir(), layout);
@@ -297,8 +298,8 @@ async fn a14_absence_and_return_converge_under_another_leader() {
     assert_eq!(slaves["unreachable_slaves"], json!([]));
 }
 
-/// A15: a task of a framework that was removed meanwhile ends when its agent returns, and its
-/// volume is offered once, with its data.
+/// A15: if a framework was removed while its agent was unreachable, its task is killed when the
+/// agent returns. The volume is then offered once, with its data.
 #[tokio::test]
 async fn a15_tasks_of_removed_frameworks_end_when_their_agent_returns() {
     let dev = Dev::start_with(1, 1, &FLAGS);
@@ -325,7 +326,8 @@ async fn a15_tasks_of_removed_frameworks_end_when_their_agent_returns() {
     assert_eq!(fs::read_to_string(volume_folder(&dev).join("marker")).unwrap(), "kept\n");
 }
 
-/// A15 without a removal: the task runs on, under the same id, and its framework hears so.
+/// A15: if the framework still exists, the task keeps running under the same id and the framework
+/// gets an update.
 #[tokio::test]
 async fn a15_tasks_run_on_when_their_agent_returns() {
     let dev = Dev::start_with(1, 1, &FLAGS);

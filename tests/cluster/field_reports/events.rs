@@ -1,5 +1,5 @@
-//! Field reports about streams of events, H05 and H07: whoever does not read costs nothing, and
-//! whoever does knows everything.
+//! Field reports about event streams: subscribers that do not read cost no memory (H05), and the
+//! events are enough to reconstruct the state (H07).
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::support::harness::{DEADLINE, Dev};
 use crate::support::scheduler::{Framework, launch, plain, reserved_for, volume_for};
 
-/// What a reader knows who had the state once and heard every event since.
+/// The state that a subscriber builds from the initial snapshot and all later events.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Mirror {
     agents: BTreeMap<String, Resources>,
@@ -100,7 +100,7 @@ impl Mirror {
     }
 }
 
-/// A mirror with its stream, which goes on wherever somebody leads.
+/// A mirror and its event stream, which resumes on the next leader after a failover.
 struct Follower {
     mirror: Mirror,
     after: Option<String>,
@@ -108,7 +108,7 @@ struct Follower {
 }
 
 impl Follower {
-    /// Hears what is there to be heard until the mirror shows what GET_STATE answers.
+    /// Applies events until the mirror equals the response to GET_STATE.
     async fn agrees(&mut self, dev: &Dev, what: &str) {
         let agreed = wait::until(what, DEADLINE, async || {
             let state = dev.post("/api/v1", &[], &json!({"type": "GET_STATE"})).await.json();
@@ -154,13 +154,13 @@ impl Follower {
     }
 }
 
-/// How long nothing may come before the state is asked for again.
+/// Returns how long to wait for an event before fetching the state again.
 fn wait_for_more() -> std::time::Duration {
     std::time::Duration::from_millis(300)
 }
 
-/// H07: the state that a reader makes of the events is the one that the masters have, through
-/// every kind of change.
+/// H07: the state that a subscriber builds from events equals the masters' state after every kind
+/// of change.
 #[tokio::test(flavor = "multi_thread")]
 async fn h07_a_mirror_of_the_events_is_the_state() {
     let mut flags = vec!["--agent-resources", "cpus:4;mem:1024;disk:1024"];
@@ -224,11 +224,14 @@ async fn h07_a_mirror_of_the_events_is_the_state() {
     follower.agrees(&dev, "without the framework").await;
 }
 
-/// Subscribers that never read: enough to be seen in memory if each had a queue.
+/// Number of subscribers that never read. Per-subscriber queues would be visible in memory at this
+/// count.
 const DEAF: usize = 30;
-/// Operations, each of three events: more than a connection holds that nobody reads.
+/// Number of operations, with three events each. They overflow the socket buffers of an unread
+/// connection.
 const OPERATIONS: usize = 2_500;
-/// How much the leader may grow, in kB. A queue for each of them would be several times that.
+/// Allowed growth of the leader's memory, in kB. Per-subscriber queues would need several times as
+/// much.
 const GROWTH_MAX_KB: u64 = 50_000;
 
 fn resident_kb(pid: u32) -> u64 {
@@ -244,7 +247,7 @@ fn open_files(pid: u32) -> usize {
 async fn make_events(dev: &Dev, leader: &str) {
     let agent = dev.agent_id(0).await;
     let mut labelled = reserved_for("r", "cpus", 0.01);
-    // Long events fill the connections sooner.
+    // Large events fill the socket buffers sooner.
     labelled["reservations"][0]["labels"] =
         json!({"labels": [{"key": "k", "value": "x".repeat(1000)}]});
     for place in 0..OPERATIONS {
@@ -256,10 +259,10 @@ async fn make_events(dev: &Dev, leader: &str) {
     }
 }
 
-/// H05: who does not read is cut off, costs no memory, and holds nobody up.
+/// H05: subscribers that do not read are disconnected, use no memory and block no calls.
 #[tokio::test(flavor = "multi_thread")]
 async fn h05_deaf_subscribers_are_cut_off_and_cost_nothing() {
-    // Large pages come when the system sees fit, by tens of megabytes.
+    // Transparent huge pages would add tens of megabytes at unpredictable times.
     let small_pages = [("MIMALLOC_ALLOW_THP", "0")];
     let dev = Dev::start_under(&small_pages, (1, 1), &["--agent-resources", "cpus:100;mem:1024"]);
     let (leader, pid) = (dev.leader_address().await, dev.cluster.pid(Member::Master(0)));
@@ -269,14 +272,14 @@ async fn h05_deaf_subscribers_are_cut_off_and_cost_nothing() {
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{call}",
         call.len()
     );
-    // What the first calls take is no cost of subscribers.
+    // Warm up first, so that one-time allocations are not attributed to the subscribers.
     make_events(&dev, &leader).await;
     let (files, resident) = (open_files(pid), resident_kb(pid));
     let deaf: Vec<TcpStream> = (0..DEAF)
         .map(|_| {
             let mut stream = TcpStream::connect(&leader).unwrap();
             stream.write_all(head.as_bytes()).unwrap();
-            // The head of the answer: from here on it says nothing more.
+            // Read only the status line, and then stop reading.
             let mut first = [0; 12];
             stream.read_exact(&mut first).unwrap();
             assert_eq!(&first, b"HTTP/1.1 200");

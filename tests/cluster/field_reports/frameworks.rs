@@ -1,5 +1,5 @@
-//! Field reports about reservations as frameworks meet them, R08, R09 and R11: what tasks use and
-//! offers hold, and who is offered what lies in layers or moves.
+//! Field reports about reservations as frameworks see them: resources in use or on offer (R08),
+//! refined reservations (R09) and moves between roles (R11).
 
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
@@ -11,12 +11,12 @@ use crate::support::scheduler::{Framework, amount, info, launch, plain, reserved
 
 const QUICK: [&str; 2] = ["--master-flag", "allocation-interval=50ms"];
 
-/// A quick cluster with one agent that declares this.
+/// Starts a cluster with a short allocation interval and one agent with the `declared` resources.
 fn start(masters: u16, declared: &str) -> Dev {
     Dev::start_with(masters, 1, &[&QUICK[..], &["--agent-resources", declared]].concat())
 }
 
-/// The same amount with these layers, bottom first.
+/// Builds a CPU resource with this reservation stack, bottom first.
 fn layered(amount: f64, layers: &[(&str, &str)]) -> Value {
     let layer = |(kind, role): &(&str, &str)| json!({"type": kind, "role": role});
     let mut resource = plain("cpus", amount);
@@ -24,7 +24,7 @@ fn layered(amount: f64, layers: &[(&str, &str)]) -> Value {
     resource
 }
 
-/// For whom cpus in an offer are reserved, and how many; nobody's are `*`'s.
+/// Returns the CPUs in an offer by reservation role, with `*` for unreserved ones.
 fn cpus(offer: &Value) -> Vec<(String, f64)> {
     let resources = offer["resources"].as_array().unwrap().iter();
     let of_name = resources.filter(|resource| resource["name"] == "cpus");
@@ -43,7 +43,7 @@ fn owned(amounts: &[(&str, f64)]) -> Vec<(String, f64)> {
     amounts.iter().map(|(owner, amount)| ((*owner).to_owned(), *amount)).collect()
 }
 
-/// The next offer with these cpus, giving back what comes before.
+/// Declines offers until one has exactly these CPUs, and returns it.
 async fn offer_of(framework: &mut Framework, wanted: &[(&str, f64)]) -> Value {
     loop {
         let offers = framework.offers().await;
@@ -54,15 +54,15 @@ async fn offer_of(framework: &mut Framework, wanted: &[(&str, f64)]) -> Value {
     }
 }
 
-/// What came since the first OFFERS, or comes next: what this framework holds.
+/// Returns the offers received after the first OFFERS event, or else waits for the next ones.
 async fn later_offers(framework: &mut Framework) -> Vec<Value> {
     let offers = |event: &Value| event["offers"]["offers"].as_array().cloned();
     let later: Vec<Value> = framework.told.iter().filter_map(offers).skip(1).flatten().collect();
     if later.is_empty() { framework.offers().await } else { later }
 }
 
-/// R08: what a task uses and what carries a volume stays as it is and the refusal names what
-/// stands in the way; an offer of what goes is taken back.
+/// R08: resources that a task uses or a volume occupies cannot be unreserved, and the error names
+/// the blocker. Unreserving offered resources rescinds the offer.
 #[tokio::test]
 async fn r08_unreserve_spares_tasks_and_takes_offers_back() {
     let dev = start(1, "cpus:4;mem:1024;disk:1024");
@@ -93,7 +93,7 @@ async fn r08_unreserve_spares_tasks_and_takes_offers_back() {
     refused("UNRESERVE_RESOURCES", &disk, (409, "v1")).await;
     refused("DESTROY_VOLUMES", &volume, (400, "t1")).await;
     let is_rescinded = |event: &Value| event["rescind"]["offer_id"] == offered[0]["id"];
-    assert!(!framework.told.iter().any(is_rescinded), "a refusal takes nothing back");
+    assert!(!framework.told.iter().any(is_rescinded), "a rejected call rescinded an offer");
 
     dev.call(0, "UNRESERVE_RESOURCES", std::slice::from_ref(&one)).await.expect(
         "what is free",
@@ -108,12 +108,12 @@ async fn r08_unreserve_spares_tasks_and_takes_offers_back() {
     framework.reaches("t1", "TASK_KILLED").await;
     dev.call(0, "DESTROY_VOLUMES", &[volume]).await.expect("destroy", 202, "");
     dev.call(0, "UNRESERVE_RESOURCES", &[one, disk]).await.expect("the rest", 202, "");
-    assert_eq!(dev.slave(0).await["resources"], total, "nothing is lost or made");
+    assert_eq!(dev.slave(0).await["resources"], total, "the total changed");
     assert_eq!(dev.reserved_on(0).await, json!({}));
 }
 
-/// R09: each layer is offered to its owner and to roles below it. A popped one goes to the owner
-/// below it in the stack, and not to everybody.
+/// R09: each reservation is offered to its role and that role's descendants. Popping one returns
+/// the resources to the previous role in the stack.
 #[tokio::test]
 async fn r09_layers_are_offered_to_their_owners() {
     let dev = start(1, "cpus:1;cpus(eng):3;mem:64;disk:64");
@@ -130,7 +130,7 @@ async fn r09_layers_are_offered_to_their_owners() {
         framework.call("TEARDOWN", "teardown", json!({})).await;
         framework.ended().await;
     }
-    // Who knows nothing of layers is offered none, whatever its role.
+    // A framework without RESERVATION_REFINEMENT is offered no refined reservations.
     let mut plain_info = info("eng/db/pg");
     let capabilities = plain_info["capabilities"].as_array_mut().unwrap();
     capabilities.retain(|capability| capability["type"] != "RESERVATION_REFINEMENT");
@@ -146,7 +146,8 @@ async fn r09_layers_are_offered_to_their_owners() {
     assert_eq!(cpus(&owner.offers().await[0]), owned(&[("eng/db", 0.5)]));
 }
 
-/// R11: what moves from one role to another is offered to nobody else, whenever the leader dies.
+/// R11: resources that move between two roles are never offered to a third, even across a leader
+/// failover.
 #[tokio::test]
 async fn r11_what_moves_is_nobody_elses() {
     let dev = start(3, "cpus:4;mem:1024;disk:1024");
@@ -179,7 +180,7 @@ async fn r11_what_moves_is_nobody_elses() {
     offer_of(&mut owner, &[("*", 3.0), ("b", 1.0)]).await;
 }
 
-/// Takes the next offer, and gives it back. What moves is no part of it.
+/// Checks that the next offers exclude the CPU that is being moved, and declines them.
 async fn offer_of_all_but_one(watcher: &mut Framework) {
     let offers = watcher.offers().await;
     for offer in &offers {

@@ -14,15 +14,16 @@ use crate::support::harness::{
 use crate::support::request::once;
 use crate::support::scheduler::{Framework, create, info, reserve, reserved_for, volume_for};
 
-/// Signals every master but that one.
+/// Sends `signal` to every master except the leader.
 fn others(dev: &Dev, leader: usize, signal: Signal) {
     for place in (0..3).filter(|place| *place != leader) {
         dev.cluster.signal(Member::Master(place), signal).unwrap();
     }
 }
 
-/// F06 and F13: a leader whose peers stand still acknowledges nothing and shows nothing that is
-/// not agreed on; stale reads say that they are. Then everything is there whole or not at all.
+/// F06 and F13: a leader whose peers are paused acknowledges no write and exposes no uncommitted
+/// state. Only stale reads succeed. Afterwards, only calls with an unknown outcome may have been
+/// applied.
 #[tokio::test]
 async fn f06_without_a_quorum_nothing_is_acknowledged_or_shown() {
     let dev = Dev::start(3, 1);
@@ -61,8 +62,8 @@ async fn f06_without_a_quorum_nothing_is_acknowledged_or_shown() {
     assert!(there.unwrap_or_default() <= unknown as f64, "{there:?} of {unknown} unknown calls");
 }
 
-/// F09: an agent dies together with the leader. The next one gives it up after the time that it
-/// is told to wait for agents, and nobody else.
+/// F09: an agent dies together with the leader. The next leader marks only that agent unreachable,
+/// after `--agent-reregister-timeout`.
 #[tokio::test]
 async fn f09_an_agent_that_dies_with_its_leader_is_given_up() {
     let flags = [&FLAGS[..], &["--master-flag", "agent-reregister-timeout=3s"]].concat();
@@ -76,7 +77,7 @@ async fn f09_an_agent_that_dies_with_its_leader_is_given_up() {
     unreachable(&dev, &dies).await;
     let slaves = active(&dev, &lives).await;
     assert_eq!(slaves["id"], lives.as_str());
-    // Counted by the leader's loop, which may be a turn behind what a read shows.
+    // The event loop updates the counter, and may be one step behind a read.
     wait::until("one agent counted", DEADLINE, async || {
         let metrics = dev.read("/metrics/snapshot").await;
         let counted = &metrics["master/slave_unreachable_completed"];
@@ -86,7 +87,7 @@ async fn f09_an_agent_that_dies_with_its_leader_is_given_up() {
     .unwrap();
 }
 
-/// Waits until a framework is no more.
+/// Waits until a framework is listed as completed.
 async fn completed(dev: &Dev, id: &str) {
     wait::until("the framework is removed", DEADLINE, async || {
         let frameworks = dev.post("/api/v1", &[], &json!({"type": "GET_FRAMEWORKS"})).await.json();
@@ -99,7 +100,7 @@ async fn completed(dev: &Dev, id: &str) {
     .unwrap();
 }
 
-/// SUBSCRIBE under an id, until a leader answers: the first event.
+/// Sends SUBSCRIBE with a framework id until a leader responds, and returns the first event.
 async fn first_word(dev: &Dev, info: &Value, id: &str) -> Value {
     let mut info = info.clone();
     info["id"] = json!({"value": id});
@@ -119,8 +120,8 @@ async fn first_word(dev: &Dev, info: &Value, id: &str) -> Value {
     serde_json::from_str(event).unwrap()
 }
 
-/// F15: a framework that was away for too long is removed, and under its id it is told so, by the
-/// next leader as well. What its role has reserved is offered to its successor.
+/// F15: a framework is removed after its failover timeout, and every leader rejects its
+/// resubscription. Its role's reservations are offered to the next framework.
 #[tokio::test]
 async fn f15_a_removed_framework_is_told_and_its_role_keeps_what_it_has() {
     let dev = Dev::start_with(3, 1, &FLAGS);
@@ -158,8 +159,8 @@ async fn f15_a_removed_framework_is_told_and_its_role_keeps_what_it_has() {
     assert_eq!(std::fs::read_to_string(&data).unwrap(), "kept");
 }
 
-/// L25: a leader that stands still closes nothing and answers nothing. Commands, agents and
-/// masters go on with another one, and when it goes on it sends its frameworks there.
+/// L25: a paused leader keeps its connections open without responding. The CLI, agents and masters
+/// move to a new leader. When the old one resumes, it ends its streams and redirects.
 #[tokio::test]
 async fn l25_a_leader_that_stands_still_holds_nobody_up() {
     let dev = Dev::start_with(3, 1, &FLAGS);
@@ -182,7 +183,7 @@ async fn l25_a_leader_that_stands_still_holds_nobody_up() {
     framework.resubscribe().await;
     framework.offers().await;
     active(&dev, &id).await;
-    wait::until("the old leader shows the way", DEADLINE, async || {
+    wait::until("a redirect from the old leader", DEADLINE, async || {
         let answer = once(Method::GET, &dev.cluster.masters()[still], "/slaves", &[], "").await;
         let answer = answer.map_err(|error| error.to_string())?;
         if answer.status == 307 { Ok(()) } else { Err(answer.status.to_string()) }

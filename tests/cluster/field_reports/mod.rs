@@ -1,4 +1,5 @@
-//! Field reports.
+//! Regression tests for problems reported against Mesos, grouped by subject. Each test starts with
+//! the id of its report; `tests/field-reports.md` lists the reports.
 
 mod agents;
 mod events;

@@ -10,10 +10,10 @@ use crate::support::harness::{DEADLINE, Dev, reserved};
 use crate::support::request::once;
 use crate::support::scheduler::{Framework, amount, info, reserve, reserved_for};
 
-/// Offers come soon, so that many rounds of them fit in a test.
+/// A short allocation interval, so that a test can run many offer cycles.
 const QUICK: [&str; 2] = ["--master-flag", "allocation-interval=50ms"];
 
-/// What one agent of a test cluster declares.
+/// The resources of each agent.
 const WHOLE: [&str; 2] = ["--agent-resources", "cpus:4;mem:1024;disk:1024"];
 
 fn flags() -> Vec<&'static str> {
@@ -25,12 +25,12 @@ fn is_whole(resources: &Value) -> bool {
         == (4.0, 1024.0, 1024.0)
 }
 
-/// The next offer that holds all of an agent, giving back what comes beside it.
+/// Waits for an offer of an entire agent, and declines all others.
 async fn whole_offer(framework: &mut Framework) -> Value {
     whole_offers(framework, 1).await.remove(0)
 }
 
-/// So many offers that each hold all of an agent, giving back what comes beside them.
+/// Waits for `count` offers of an entire agent each, and declines all others.
 async fn whole_offers(framework: &mut Framework, count: usize) -> Vec<Value> {
     let mut whole = Vec::new();
     while whole.len() < count {
@@ -43,8 +43,8 @@ async fn whole_offers(framework: &mut Framework, count: usize) -> Vec<Value> {
     whole
 }
 
-/// R02: RESERVE is for the role of the offer. Whatever else it says is refused by name, and the
-/// resources come back.
+/// R02: RESERVE must be for the offer's role. Any other role gets OPERATION_ERROR, and the
+/// resources are offered again.
 #[tokio::test]
 async fn r02_reserve_is_for_the_role_of_the_offer() {
     let dev = Dev::start_with(1, 1, &flags());
@@ -56,7 +56,7 @@ async fn r02_reserve_is_for_the_role_of_the_offer() {
         framework.accept(&[&offer], &[operation]).await;
         let status = framework.feedback(&id).await;
         assert_eq!(status["state"], "OPERATION_ERROR", "{status}");
-        assert_eq!(status["uuid"], Value::Null, "nobody acknowledges it");
+        assert_eq!(status["uuid"], Value::Null, "the status needs no acknowledgement");
     }
     let offer = whole_offer(&mut framework).await;
     framework.accept(&[&offer], &[reserve("for 'a'", &[reserved_for("a", "cpus", 1.0)])]).await;
@@ -66,7 +66,7 @@ async fn r02_reserve_is_for_the_role_of_the_offer() {
     assert!(!named.collect::<Vec<_>>().contains(&json!("b")), "{roles}");
 }
 
-/// O01: an ACCEPT that fails in any way gives everything back.
+/// O01: an ACCEPT that fails for any reason releases all its resources.
 #[tokio::test]
 async fn o01_failed_accepts_give_everything_back() {
     let dev = Dev::start_with(1, 2, &flags());
@@ -107,7 +107,7 @@ async fn o01_failed_accepts_give_everything_back() {
 
     framework.call("TEARDOWN", "teardown", json!({})).await;
 
-    // TEARDOWN among calls in flight.
+    // Send TEARDOWN while other calls are in flight.
     for _ in 0..5 {
         let mut doomed = Framework::subscribe(&dev, "b").await;
         let offers = doomed.offers().await;
@@ -125,7 +125,7 @@ async fn o01_failed_accepts_give_everything_back() {
         assert_eq!(torn, Outcome::Accepted);
         doomed.ended().await;
     }
-    // Whatever was reserved before the end is offered to the role, and nothing is missing.
+    // Anything reserved before the teardown is offered to the role, and no resources are lost.
     let mut last = Framework::subscribe(&dev, "b").await;
     whole_offers(&mut last, 2).await;
     dev.assert_no_errors();
@@ -135,8 +135,8 @@ fn amount_of(scalars: &Value, name: &str) -> f64 {
     scalars[name].as_f64().unwrap_or_default()
 }
 
-/// O02: offers of a scheduler that is gone come to others at once; offers of an agent that is
-/// gone are rescinded, and an ACCEPT of one is answered by name.
+/// O02: a disconnected scheduler's offers go to others at once. A dead agent's offers are
+/// rescinded, and accepting one yields an error status.
 #[tokio::test]
 async fn o02_offers_do_not_outlive_their_ends() {
     let dev = Dev::start_with(1, 1, &flags());
@@ -153,7 +153,7 @@ async fn o02_offers_do_not_outlive_their_ends() {
     assert!(status["state"] == "OPERATION_ERROR" || status["state"] == "OPERATION_DROPPED");
 }
 
-/// O03: what an unconfirmed operation took is nobody else's, also under the next leader.
+/// O03: the inputs of an unconfirmed operation stay unavailable to others, also after a failover.
 #[tokio::test]
 async fn o03_pending_operations_hold_their_inputs() {
     let dev = Dev::start_with(3, 1, &flags());
@@ -196,7 +196,7 @@ async fn o03_pending_operations_hold_their_inputs() {
     assert_eq!(amount(&reserved["a"], "disk"), 1024.0, "{reserved}");
 }
 
-/// O05: what is reserved goes to its role and to roles below it, and to nobody else.
+/// O05: reserved resources are offered only to their role and its descendants.
 #[tokio::test]
 async fn o05_reserved_resources_go_to_their_role() {
     let dev = Dev::start_with(1, 1, &flags());
@@ -211,8 +211,8 @@ async fn o05_reserved_resources_go_to_their_role() {
     futures::future::join_all(frameworks).await;
 }
 
-/// Takes offers until what is reserved for `role` came five times; all of them may be of
-/// `may_see` only.
+/// Declines offers until the reservation of `role` was offered five times. Asserts that all offered
+/// reservations belong to `may_see`.
 async fn asks_for_its_own(dev: &Dev, role: &str, may_see: &[&str]) {
     let mut framework = Framework::subscribe(dev, role).await;
     let mut own = 0;
@@ -225,18 +225,19 @@ async fn asks_for_its_own(dev: &Dev, role: &str, may_see: &[&str]) {
             own += 1;
         }
     }
-    // What it holds by now is for the others.
+    // Release any outstanding offer for the other frameworks.
     framework.call("TEARDOWN", "teardown", json!({})).await;
 }
 
-/// For whom the resources of an offer are reserved.
+/// Returns the roles for which an offer's resources are reserved.
 fn owners(offer: &Value) -> Vec<&str> {
     let resources = offer["resources"].as_array().unwrap().iter();
     let stacks = resources.filter_map(|resource| resource["reservations"].as_array());
     stacks.filter_map(|stack| stack.last()?["role"].as_str()).collect()
 }
 
-/// O06: a refusal lasts as long as it says, a year at most, and covers what was declined.
+/// O06: a decline filter lasts for the requested time, at most a year, and covers only the declined
+/// resources.
 #[tokio::test]
 async fn o06_refusals_cover_what_was_declined() {
     let dev = Dev::start_with(1, 1, &flags());
@@ -244,7 +245,7 @@ async fn o06_refusals_cover_what_was_declined() {
         let mut framework = Framework::subscribe(&dev, "a").await;
         let offer = whole_offer(&mut framework).await;
         framework.decline(seconds, std::slice::from_ref(&offer)).await;
-        // Rounds of offers are counted by another framework, which gets the same ones.
+        // Count allocation cycles with a second framework, which is offered the same resources.
         let mut witness = Framework::subscribe(&dev, "b").await;
         for _ in 0..5 {
             let offers = witness.offers().await;
@@ -254,11 +255,11 @@ async fn o06_refusals_cover_what_was_declined() {
         framework.call("REVIVE", "revive", json!({})).await;
         framework.offers().await;
         let offers = framework.told.iter().filter(|event| event["type"] == "OFFERS");
-        assert_eq!(offers.count(), 2, "one before the refusal, one after its end");
+        assert_eq!(offers.count(), 2, "one before DECLINE, one after REVIVE");
         framework.call("TEARDOWN", "teardown", json!({})).await;
         framework.ended().await;
     }
-    // More than was declined is offered.
+    // The filter does not apply once more is available than was declined.
     let held = [reserved_as("a", 1000.0)];
     dev.call(0, "RESERVE_RESOURCES", &held).await.expect("reserve", 202, "");
     let mut framework = Framework::subscribe(&dev, "b").await;
@@ -293,7 +294,7 @@ async fn o08_calls_take_effect_in_order() {
     assert_eq!(amount(&reserved["a"], "cpus"), 1.0, "{reserved}");
 }
 
-/// H03: whoever does not lead sends a scheduler to the leader, body and method kept.
+/// H03: followers redirect a scheduler to the leader with 307, which preserves method and body.
 #[tokio::test]
 async fn h03_every_master_shows_the_way() {
     let mut dev = Dev::start(3, 1);

@@ -1,4 +1,5 @@
-//! Field report A10: a start that hangs is seen as such and given up like any other absence.
+//! Field report A10: an agent that hangs during recovery reports its progress, and is marked
+//! unreachable like any absent agent.
 
 use std::fs;
 use std::process::Command;
@@ -10,7 +11,7 @@ use chaos::cluster::process::Signal;
 use crate::field_reports::agents::{FLAGS, active, unreachable};
 use crate::support::harness::{DEADLINE, Dev};
 
-/// Waits until a page of the agent has that part.
+/// Waits until the agent's response for `path` contains `part`.
 async fn says(dev: &Dev, path: &str, part: &str) {
     let http = dev.cluster.layout().agents[0].http.clone();
     wait::until(path, DEADLINE, async || {
@@ -21,8 +22,7 @@ async fn says(dev: &Dev, path: &str, part: &str) {
     .unwrap();
 }
 
-/// A pipe in place of the file beside its checkpoint: the start waits for a writer that never
-/// comes.
+/// Replaces `meta/checkpoint_id` with a FIFO, so that startup blocks when it opens the file.
 #[tokio::test]
 async fn a10_a_start_that_hangs_is_seen_and_given_up() {
     let mut dev = Dev::start_with(1, 1, &FLAGS);

@@ -1,5 +1,5 @@
-//! Field reports about reservations: R06, R08, R09, R11 and R12, where the whole product is
-//! needed to show them. Offers in these reports are in `reports_streams.rs`.
+//! Field reports about reservations through the operator API: R06, R08, R09, R11 and R12.
+//! `frameworks.rs` covers their effect on offers.
 
 use std::fs;
 
@@ -12,10 +12,11 @@ use crate::support::harness::{
 };
 use crate::support::request::CHECKPOINTED;
 
-/// `p` with the secret `s`, as Basic authentication sends it.
+/// The Basic authentication header for principal `p` with secret `s`.
 const BASIC: &str = "Basic cDpz";
 
-/// Layers of a stack, `(type, role)`, all by `ops`.
+/// Builds a reservation stack from `(type, role)` pairs. Dynamic reservations have the principal
+/// `ops`.
 fn stack(layers: &[(&str, &str)]) -> Value {
     let layer = |(kind, role): &(&str, &str)| match *kind {
         "STATIC" => json!({"type": kind, "role": role}),
@@ -30,7 +31,7 @@ fn scalar(name: &str, amount: f64, reservations: Value) -> Value {
     resource
 }
 
-/// Amounts of `name` that are reserved on the agent by the stack's text, in order.
+/// Returns the reserved amounts of `name` on the agent, sorted by serialized reservation stack.
 async fn amounts(dev: &Dev, name: &str) -> Vec<(String, f64)> {
     let full = dev.reserved_on(0).await;
     let mut amounts: Vec<(String, f64)> = full
@@ -47,8 +48,8 @@ async fn amounts(dev: &Dev, name: &str) -> Vec<(String, f64)> {
     amounts
 }
 
-/// R06: a reservation is its stack with principal and labels. Equal ones add up, others stay
-/// apart, also under the next leader.
+/// R06: a reservation is identified by its stack, including principal and labels. Equal ones merge
+/// and others stay separate, also after a failover.
 #[tokio::test]
 async fn r06_reservations_differ_by_principal_and_labels() {
     let dev = Dev::start(3, 1);
@@ -102,7 +103,7 @@ async fn reservation_ids(dev: &Dev) -> Vec<String> {
     ids
 }
 
-/// R08: disk under a volume is not given back, and the refusal names the volume.
+/// R08: disk that a volume occupies cannot be unreserved, and the error names the volume.
 #[tokio::test]
 async fn r08_unreserve_of_what_carries_a_volume_names_it() {
     let dev = Dev::start(1, 1);
@@ -118,11 +119,11 @@ async fn r08_unreserve_of_what_carries_a_volume_names_it() {
     dev.call(0, "DESTROY_VOLUMES", &[volume("v1", 100.0)]).await.expect("destroy", 202, "");
     let rest = [reserved("cpus", 1.0), whole[1].clone()];
     dev.call(0, "UNRESERVE_RESOURCES", &rest).await.expect("the rest", 202, "");
-    assert_eq!(dev.slave(0).await["resources"], total, "nothing is lost or made");
+    assert_eq!(dev.slave(0).await["resources"], total, "the total changed");
     assert_eq!(dev.reserved_on(0).await, json!({}));
 }
 
-/// R09: UNRESERVE takes the top of a stack off, and no more.
+/// R09: UNRESERVE pops only the top of the reservation stack.
 #[tokio::test]
 async fn r09_unreserve_pops_the_top_and_a_restart_keeps_the_stack() {
     let mut dev = Dev::start_with(1, 1, &["--agent-resources=cpus:2;cpus(eng):2;mem:64"]);
@@ -153,7 +154,7 @@ async fn r09_unreserve_pops_the_top_and_a_restart_keeps_the_stack() {
     assert_eq!(dev.slave(0).await["reserved_resources"]["eng"]["cpus"], 2.0);
 }
 
-/// R11: a reservation moves to another role as one step; a refused move leaves no trace.
+/// R11: a reservation moves to another role atomically, and a rejected move changes nothing.
 #[tokio::test]
 async fn r11_moving_a_reservation_is_one_step() {
     let dev = Dev::start(3, 1);
@@ -183,11 +184,11 @@ async fn r11_moving_a_reservation_is_one_step() {
     let slave = dev.slave(0).await;
     assert_eq!(slave["reserved_resources"]["b"]["cpus"], 1.0, "{slave}");
     assert_eq!(slave["reserved_resources"]["a"]["cpus"], 0.0, "{slave}");
-    assert_eq!(slave["unreserved_resources"], free, "it was nobody's at no time");
+    assert_eq!(slave["unreserved_resources"], free, "the move changed unreserved resources");
 }
 
-/// R12: whoever calls, and whatever principal stands in the reservation, the answer says at once
-/// whether it is accepted.
+/// R12: every combination of caller and reservation principal is accepted or rejected
+/// synchronously.
 #[tokio::test]
 async fn r12_every_pair_of_principals_has_an_answer() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! Field reports about amounts and forms: R01, R04 and R05. Whatever is wrong in a request, all of
-//! it is refused, the answer says where, and the log has no entry.
+//! Field reports about invalid values: R01, R04 and R05. An invalid element rejects the whole
+//! request, the error locates it, and nothing is written to the log.
 
 use std::process::{Command, Stdio};
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, Dev, free_port, operator_call, reserved, volume};
 
-/// Text of a form value.
+/// Percent-encodes a form value.
 fn encoded(text: &str) -> String {
     text.bytes()
         .map(|byte| match byte {
@@ -19,7 +19,7 @@ fn encoded(text: &str) -> String {
         .collect()
 }
 
-/// R01: three resources, the second of which is wrong, on all endpoints.
+/// R01: sends three resources, of which the second is invalid, to every endpoint.
 #[tokio::test]
 async fn r01_one_bad_element_refuses_the_request_and_is_named() {
     let dev = Dev::start(1, 1);
@@ -72,14 +72,14 @@ async fn r01_one_bad_element_refuses_the_request_and_is_named() {
             }
         }
     }
-    assert_eq!(dev.last_log().await, index, "a refusal of form is no log entry");
+    assert_eq!(dev.last_log().await, index, "an invalid request reached the log");
     let after = dev.slave(0).await;
     assert_eq!(after["reserved_resources_full"], before["reserved_resources_full"]);
     assert_eq!(after["resource_version"], before["resource_version"]);
     dev.assert_no_errors();
 }
 
-/// RESERVE of cpus whose amount is this JSON text.
+/// Builds a RESERVE of CPUs with `amount` as raw JSON text.
 fn reserve(agent: &str, amount: &str) -> String {
     operator_call(agent, "RESERVE_RESOURCES", &[reserved("cpus", 77.25)])
         .to_string()
@@ -94,7 +94,7 @@ async fn check_refused(dev: &Dev, body: &str) {
     assert!(answer.text.len() < 2_000, "an answer of {} bytes", answer.text.len());
 }
 
-/// R04: what rounds to nothing is no amount.
+/// R04: an amount that rounds to zero is rejected.
 #[tokio::test]
 async fn r04_amounts_that_round_to_nothing_are_refused() {
     let dev = Dev::start(1, 1);
@@ -113,7 +113,7 @@ async fn r04_amounts_that_round_to_nothing_are_refused() {
     dev.assert_no_errors();
 }
 
-/// R05: what no fixed-point number can hold is refused everywhere it can be sent, and answers stay
+/// R05: an amount outside the fixed-point range is rejected in every call, and responses stay valid
 /// JSON.
 #[tokio::test]
 async fn r05_amounts_beyond_every_bound_are_refused() {

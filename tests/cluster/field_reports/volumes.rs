@@ -28,8 +28,8 @@ async fn shrink(dev: &Dev, volume: &Value, by: f64) -> Answer {
     dev.post(CHECKPOINTED, &[], &body).await
 }
 
-/// V04: another size is the same volume: its directory, and what is in it, stay. After each step
-/// the agent, or the leader, or both, are killed.
+/// V04: resizing keeps a volume's directory and data. After each step the agent, the leader or both
+/// are killed.
 #[tokio::test]
 async fn v04_resizing_keeps_the_data() {
     let mut dev = Dev::start(3, 1);
@@ -64,7 +64,7 @@ async fn v04_resizing_keeps_the_data() {
         assert_eq!(fs::metadata(&folder).unwrap().ino(), inode);
     }
 
-    // While the agent is away, too.
+    // Resizing also works while the agent is down.
     dev.cluster.signal(Member::Agent(0), Signal::KILL).unwrap();
     dev.cluster.ended(&[Member::Agent(0)], DEADLINE).await.unwrap();
     let body = json!({"type": "SHRINK_VOLUME", "shrink_volume": {"volume": volume("v1", size),
@@ -76,7 +76,7 @@ async fn v04_resizing_keeps_the_data() {
     assert_eq!(fs::metadata(&folder).unwrap().ino(), inode);
 }
 
-/// Master and agent both have the volume with that size.
+/// Waits until master and agent both report the volume with `size`.
 async fn assert_size(dev: &Dev, size: f64) {
     let http = dev.cluster.layout().agents[0].http.clone();
     chaos::client::wait::until("the size on both sides", DEADLINE, async || {
@@ -95,7 +95,7 @@ async fn assert_size(dev: &Dev, size: f64) {
     .unwrap();
 }
 
-/// V13: an id is used once per role and agent.
+/// V13: a volume id is unique per role and agent.
 #[tokio::test]
 async fn v13_a_volume_id_is_unique_by_role_and_agent() {
     let dev = Dev::start(1, 2);
@@ -131,8 +131,8 @@ fn names(folder: &Path) -> Vec<String> {
     names
 }
 
-/// V14: ids and paths that could lead out of their place are refused; others come back as they
-/// were.
+/// V14: ids and paths that could escape their directory are rejected. Other ids round-trip
+/// unchanged.
 #[tokio::test]
 async fn v14_ids_and_paths_stay_in_their_place() {
     let mut dev = Dev::start(1, 1);
@@ -178,7 +178,7 @@ async fn v14_ids_and_paths_stay_in_their_place() {
 struct Mounted<'a>(&'a Path);
 
 impl<'a> Mounted<'a> {
-    /// `None` where this machine does not let the test mount anything.
+    /// Returns `None` if the test is not allowed to mount.
     fn new(folder: &'a Path) -> Option<Self> {
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=4m", "holdfast-test"]).arg(folder);
@@ -197,7 +197,7 @@ fn source(kind: &str, root: &Path) -> Value {
     json!({"type": kind, kind.to_lowercase(): {"root": root.to_str().unwrap()}})
 }
 
-/// Resources of an agent with one such disk.
+/// Returns the resources of an agent with one disk of this source type.
 fn with_disk(kind: &str, root: &Path) -> String {
     let scalar = |name: &str, amount: f64| {
         let value = json!({"value": amount});
@@ -213,7 +213,7 @@ fn on(mut resource: Value, kind: &str, root: &Path) -> Value {
     resource
 }
 
-/// V15: a MOUNT disk is one piece.
+/// V15: a MOUNT disk cannot be split.
 #[tokio::test]
 async fn v15_a_mount_disk_is_one_piece() {
     let folder = tempfile::tempdir().unwrap();
@@ -236,7 +236,7 @@ async fn v15_a_mount_disk_is_one_piece() {
     assert!(folder.path().is_dir(), "the mount point stays");
 }
 
-/// V15: a PATH disk can be divided.
+/// V15: a PATH disk can be split.
 #[tokio::test]
 async fn v15_a_path_disk_takes_several_volumes() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! Backups: one is saved while the cluster is used, all masters lose their directories, and it
-//! becomes the cluster again; agents that have done more than it knows lose no data.
+//! Tests backup and restore. A backup of a live cluster replaces the data of all masters, and
+//! agents that are ahead of it lose no data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ fn saved(dev: &Dev) -> PathBuf {
     file
 }
 
-/// Every master ends, its directory goes, and one made of the file takes its place.
+/// Stops all masters, replaces their work directories with restores of `file`, and restarts them.
 async fn restore(dev: &mut Dev, file: &Path) {
     let masters: Vec<Member> = (0..3).map(Member::Master).collect();
     dev.cluster.stop_members(&masters).await.unwrap();
@@ -119,9 +119,9 @@ async fn agents_that_did_more_than_a_backup_knows_keep_their_data() {
     make_volume(&dev, "later").await;
 }
 
-/// A backup that is taken while calls come in holds what was acknowledged before it began and
-/// nothing that was asked after it ended. The load goes on, so that the agent's checkpoint is
-/// newer; restored on three empty masters, it is seen to differ, and no volume loses its data.
+/// A backup under load contains every call acknowledged before it began and none sent after it
+/// ended. The load continues, so the agent ends up ahead of the backup. After a restore the agent
+/// is reported as diverged, and no volume loses data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_under_load_restores_and_agents_are_newer() {
     let mut dev = Dev::start(3, 1);
@@ -146,7 +146,7 @@ async fn a_backup_under_load_restores_and_agents_are_newer() {
     });
     assert_success(&saving.await.unwrap());
     let after = held(&dev, before).await;
-    // And further, so that the agent has done what the file does not know.
+    // Continue the load, so that the agent gets ahead of the backup.
     held(&dev, after + 20).await;
     end.store(true, Ordering::Release);
     let acknowledged = loading.await.unwrap();
@@ -223,5 +223,9 @@ async fn files_that_are_no_backup_and_directories_that_are_in_use_are_refused() 
     assert_eq!(output.status.code(), Some(1));
     let output = snapshot(&dev, &["restore", "x", "--id", "1", "--peers", "1", "--work-dir", "y"]);
     assert_eq!(output.status.code(), Some(2));
-    assert_eq!(json!(fs::read(&file).unwrap().len()), json!(bytes.len()), "nothing touched it");
+    assert_eq!(
+        json!(fs::read(&file).unwrap().len()),
+        json!(bytes.len()),
+        "the backup was modified"
+    );
 }

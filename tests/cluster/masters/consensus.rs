@@ -69,7 +69,7 @@ async fn removed_master_says_so_and_exits() {
     let mut dev = Dev::start(3, 0);
     let place = (dev.leader().await + 1) % 3;
     let (member, id) = (Member::Master(place), (place + 1).to_string());
-    // As a child of this test, so that its status can be read.
+    // Restart it as a child of this test, so that its exit status can be read.
     dev.cluster.stop_members(&[member]).await.unwrap();
     dev.cluster.start(member).unwrap();
     let masters = dev.cluster.masters().join(",");
@@ -127,7 +127,7 @@ async fn stores_are_closed_to_other_users() {
     };
     dev.cluster.stop_members(&[FIRST]).await.unwrap();
     assert_closed();
-    // As an older version leaves them.
+    // Older versions left these permissions.
     open(&dir, 0o755);
     files(&dir).iter().for_each(|file| open(file, 0o644));
     dev.cluster.start(FIRST).unwrap();
@@ -135,12 +135,12 @@ async fn stores_are_closed_to_other_users() {
     assert_closed();
 }
 
-/// Whether the Raft port begins HTTP/2 with a client that shows this certificate.
+/// Returns whether the Raft port starts HTTP/2 with a client that presents this certificate.
 async fn is_admitted(address: &str, authority: &Authority, pair: Option<&Pair>) -> bool {
     let (cert, key) = pair.map(|pair| (pair.cert.clone(), pair.key.clone())).unzip();
     let client = Tls::load(Files { cert, key, ca: Some(authority.ca.clone()) }, Clients::MayShow);
     let socket = TcpStream::connect(address).await.unwrap();
-    // In TLS 1.3 a client learns of a refusal only when it reads.
+    // In TLS 1.3, a client only sees that its certificate was rejected when it reads.
     let mut stream = client.unwrap().connect(socket, tls::host(address)).await.unwrap();
     stream.read_u8().await.is_ok()
 }
@@ -163,7 +163,8 @@ async fn raft_port_admits_only_masters_and_one_that_joins() {
         assert!(!is_admitted(&port, &authority, stranger).await, "{stranger:?}");
     }
 
-    // By another name than that of the leader's certificate, which it must find out.
+    // Join through a name that is not in the leader's certificate. The new master must discover the
+    // right one.
     let join = format!("--join=localhost:{}", dev.port);
     let member = add_master(&mut dev, 2, [&flags(&second, "--")[..], &[join]].concat());
     dev.cluster.start(member).unwrap();
@@ -179,7 +180,7 @@ async fn raft_port_admits_only_masters_and_one_that_joins() {
     assert!(!is_admitted(&peer, &authority, Some(&agent)).await);
 }
 
-/// Adds master `id` at `127.0.0.<id>` to the list of a cluster, without starting it.
+/// Adds master `id` at `127.0.0.<id>` to the cluster layout without starting it.
 fn add_master(dev: &mut Dev, id: u16, flags: Vec<String>) -> Member {
     let [http, peer] = [id, id + 1000].map(|offset| format!("127.0.0.{id}:{}", dev.port + offset));
     let path = |name: String| dev.dir().join(name).display().to_string();

@@ -1,6 +1,5 @@
-//! L14: the disk of every master is full. Reads are served, what frees something is done with the
-//! room that was kept back, the rest is refused with 507, and all goes on by itself when there is
-//! room again.
+//! L14: every master's disk is full. Reads are served, calls that free resources use the disk
+//! reserve, and other calls get 507. The cluster recovers automatically once there is space.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +13,8 @@ use crate::support::harness::{DEADLINE, Dev, operator_call, reserved};
 
 const DISK_KILOBYTES: u64 = 24 << 10;
 
-/// Puts the directory of a master on a small disk; none where the kernel gives none.
+/// Moves a master's work directory to a small file system. Returns `None` if mount namespaces are
+/// unavailable.
 async fn on_small_disk(dev: &mut Dev, master: usize) -> Option<Namespace> {
     let dir = dev.cluster.layout().masters[master].work_dir.clone();
     let dir = Path::new(&dir);
@@ -46,11 +46,12 @@ async fn is_full(dev: &Dev, master: usize, expected: bool) {
     .unwrap();
 }
 
-/// The answer of whoever leads: a master without room hands over to one that still has some.
+/// Sends a call to the current leader. A master with a full disk transfers leadership to one with
+/// space.
 async fn answer(dev: &Dev, call: &Value) -> Outcome {
     let answered = wait::until("a leader's answer", DEADLINE, async || {
         match dev.client.call(&dev.cluster.masters()[dev.leader().await], call).await {
-            Outcome::NotExecuted { .. } => Err("it leads no more".to_owned()),
+            Outcome::NotExecuted { .. } => Err("no longer the leader".to_owned()),
             outcome => Ok(outcome),
         }
     });
@@ -63,7 +64,7 @@ async fn only_what_frees_something_is_taken(mut dev: Dev) {
     for master in 0..dev.cluster.masters().len() {
         let Some(namespace) = on_small_disk(&mut dev, master).await else { return };
         let dir = namespace.path(Path::new(&dev.cluster.layout().masters[master].work_dir));
-        wait::until("room that is kept back", DEADLINE, async || {
+        wait::until("the disk reserve file", DEADLINE, async || {
             dir.join("headroom").exists().then_some(()).ok_or_else(|| "not yet".to_owned())
         })
         .await
@@ -71,7 +72,7 @@ async fn only_what_frees_something_is_taken(mut dev: Dev) {
         disks.push((master, dir, namespace));
     }
     let agent = dev.agent_id(0).await;
-    // The leader's last: it has nobody to hand over to then.
+    // Fill the leader's disk last, so that it has no master to transfer leadership to.
     let leader = dev.leader().await;
     disks.sort_by_key(|(master, ..)| *master == leader);
     for (master, dir, _) in &disks {

@@ -1,5 +1,5 @@
-//! L13: one byte of a follower's state is not what it was. The masters compare their states, the
-//! follower is found and rebuilt, and nobody else is.
+//! L13: one byte of a follower's state is corrupted. The masters' digest comparison detects it, and
+//! only that follower is rebuilt.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,7 +17,7 @@ async fn server(dev: &Dev, master: usize) -> Result<Value, String> {
     dev.client.get(&dev.cluster.masters()[master], "/api/v1/server").await
 }
 
-/// Waits until a master was compared at an entry after `after`.
+/// Waits until a master's digest has been compared at an index above `after`.
 async fn compared(dev: &Dev, master: usize, after: u64) -> Value {
     wait::until("a comparison", DEADLINE, async || {
         let server = server(dev, master).await?;
@@ -28,7 +28,7 @@ async fn compared(dev: &Dev, master: usize, after: u64) -> Value {
     .unwrap()
 }
 
-/// Gives a stopped master a snapshot of its own state, after a look at its bytes.
+/// Stops a master and replaces its state with a snapshot whose chunks were passed through `change`.
 async fn rewrite(dev: &Dev, master: usize, change: impl FnOnce(&mut Vec<Vec<u8>>)) {
     dev.cluster.stop_members(&[Member::Master(master)]).await.unwrap();
     let work_dir = dev.cluster.layout().masters[master].work_dir.clone();
@@ -64,7 +64,7 @@ async fn l13_flipped_byte_of_a_follower_is_found_and_mended() {
         let server = compared(&dev, master, 0).await;
         index = index.max(server["compared"].as_u64().unwrap());
     }
-    // What came from a snapshot is the same as what was applied.
+    // Control: an unmodified snapshot has the same digest as the applied state.
     rewrite(&dev, followers[0], |_| {}).await;
     dev.cluster.start(Member::Master(followers[0])).unwrap();
     compared(&dev, followers[0], 0).await;

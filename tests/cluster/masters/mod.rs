@@ -1,4 +1,9 @@
-//! Masters.
+//! End-to-end tests of masters.
+//!
+//! - `consensus.rs`, `servers.rs`: damaged files, peer authentication and membership changes
+//! - `backups.rs`, `recovery.rs`: restoring a backup, and recovering from quorum loss
+//! - `disk_full.rs`, `divergence.rs`, `power_cut.rs`: storage faults
+//! - `release.rs`: compatibility with the data of an earlier release
 
 mod backups;
 mod consensus;

@@ -1,5 +1,5 @@
-//! Every process killed at once while calls are in flight: what was acknowledged is there after
-//! the next start, on all masters and on the agents' disks.
+//! Kills every process at once while calls are in flight. After the restart, all acknowledged calls
+//! must be present on every master and agent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

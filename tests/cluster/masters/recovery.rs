@@ -1,5 +1,6 @@
-//! Two of three masters are lost for good: the third becomes the cluster, takes two others in,
-//! and refuses the lost ones when they come back (field report L22). Dumps of what it holds.
+//! Tests `holdfast recover` and the offline dumps. After two of three masters are lost, the
+//! survivor forms a new cluster, adds two masters, and rejects the lost ones when they return
+//! (L22).
 
 use std::fs;
 use std::fs::File;
@@ -14,12 +15,12 @@ use crate::support::harness::{
     DEADLINE, Dev, ROLE, assert_success, errors, holdfast, operator_call, reserved, volume,
 };
 
-/// A process of this test's own, killed with it.
+/// A child process that is killed on drop.
 struct Process(Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -132,7 +133,7 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
     for id in ["4", "5"] {
         done(&dev, &at, &["promote", id]).await;
     }
-    // The lost ones come back, one after the other.
+    // Restart the lost masters one at a time. Each must be rejected.
     for member in &lost {
         dev.cluster.start(*member).unwrap();
         wait::until("a refusal", DEADLINE, async || {
@@ -155,7 +156,7 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
 #[tokio::test]
 async fn a_flipped_bit_in_the_last_journal_costs_only_what_is_behind_it() {
     let mut dev = Dev::start(1, 1);
-    // When a master stores the cluster's name, all of its journal goes into the database.
+    // Storing the cluster id flushes the whole journal to the database, so wait for that first.
     wait::until("the cluster's name is stored", DEADLINE, async || {
         let server = dev.read("/api/v1/server").await;
         server["cluster_id"].as_str().map(drop).ok_or_else(|| server.to_string())

@@ -1,5 +1,5 @@
-//! Today's build opens what release 28d7c57 stored, and gives the answers that the release gave.
-//! The data is described in `tests/data/release-28d7c57/README.md`.
+//! Checks that the current build opens the data of release 28d7c57 and returns the same responses.
+//! `tests/data/release-28d7c57/README.md` describes the data.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -18,10 +18,10 @@ const PEERS: [&str; 3] = ["127.0.0.1:8450", "127.0.0.1:8451", "127.0.0.1:8452"];
 const ROLES: [&str; 2] = ["in-snapshot", "in-log"];
 /// Keys whose values depend on the agent's current port or on sessions, which only a leader knows.
 const VOLATILE: [&str; 5] = ["pid", "port", "reregistered_time", "active", "recovered_slaves"];
-/// Keys with the seconds that are left of a day.
+/// Keys whose values count down in seconds.
 const COUNTDOWNS: [&str; 2] = ["expires_in", "restorable_for"];
 
-/// A stopped cluster whose work directories are those of the release, and the recorded answers.
+/// Returns a stopped cluster with the release's work directories, and the recorded responses.
 async fn unpacked() -> (Dev, Value) {
     let mut dev = Dev::start_with(
         3,
@@ -47,7 +47,7 @@ async fn unpacked() -> (Dev, Value) {
     (dev, answers)
 }
 
-/// Where `found` departs from `recorded`. Objects may have gained keys.
+/// Lists the differences between `recorded` and `found`. Objects may have gained keys.
 fn differences(path: &str, recorded: &Value, found: &Value) -> Vec<String> {
     let key = path.rsplit('.').next().unwrap();
     match (recorded, found) {
@@ -71,7 +71,7 @@ fn differences(path: &str, recorded: &Value, found: &Value) -> Vec<String> {
     }
 }
 
-/// Waits until every master gives the recorded answers from its own state.
+/// Waits until every master returns the recorded responses from its local state.
 async fn assert_answers(dev: &Dev, answers: &Value) {
     wait::until("the release's answers", DEADLINE, async || {
         let mut found = Vec::new();
@@ -91,10 +91,11 @@ fn directory(dev: &Dev, role: &str, id: &str) -> PathBuf {
     dev.work_dir(0).join("volumes/roles").join(role).join(id)
 }
 
-/// The started cluster has the whole state and all data, also after another restart, and works.
+/// Asserts that the cluster has all state and volume data, also after a restart, and accepts new
+/// operations.
 async fn assert_whole(dev: &mut Dev, answers: &Value) {
     assert_answers(dev, answers).await;
-    // A call whose key was lost would be refused, or would change the answers.
+    // If an idempotency key were lost, its call would be rejected or would change the responses.
     for keyed in answers["keyed"].as_array().unwrap() {
         let key = keyed["key"].as_str().unwrap();
         let outcome = wait::until("an outcome", DEADLINE, async || {

@@ -1,5 +1,5 @@
-//! Masters that come and go: a cluster of three becomes one of five and one of three others
-//! while it is in use, the leader leaving last; and what the masters refuse.
+//! Tests membership changes: replacing every master under load, leadership transfer, and the
+//! changes that the masters reject.
 
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
@@ -14,12 +14,12 @@ use serde_json::{Value, json};
 use crate::support::harness::{DEADLINE, Dev, assert_success, errors, holdfast};
 use crate::support::load::{load, loaded};
 
-/// A process of this test's own, killed with it.
+/// A child process that is killed on drop.
 struct Process(Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -35,13 +35,13 @@ fn start(dev: &Dev, name: &str, arguments: &[&str]) -> Process {
     Process(command.spawn().unwrap())
 }
 
-/// Public and peer address of the master of that number, where `dev` would put it.
+/// Returns the public and peer addresses that `holdfast dev` would give master `id`.
 fn addresses(dev: &Dev, id: u16) -> [String; 2] {
     let port = dev.port + id - 1;
     [format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1000)]
 }
 
-/// Starts master `id`, which asks the cluster of `dev` to be added.
+/// Starts master `id` with `--join`.
 fn join(dev: &Dev, id: u16) -> Process {
     let [http, _] = addresses(dev, id);
     let cluster = &dev.cluster.masters()[0];
@@ -49,7 +49,7 @@ fn join(dev: &Dev, id: u16) -> Process {
     start(dev, &format!("m{id}"), &["master", "--id", &id, "--listen", &http, "--join", cluster])
 }
 
-/// `holdfast server …`, asked of all the masters there ever are.
+/// Runs `holdfast server …` with the addresses of all six possible masters.
 fn server(dev: &Dev, arguments: &[&str]) -> std::process::Output {
     let masters: Vec<String> = (1..=6).map(|id| addresses(dev, id)[0].clone()).collect();
     let masters = masters.join(",");
@@ -62,7 +62,7 @@ fn members(dev: &Dev) -> Vec<Value> {
     serde_json::from_slice::<Vec<Value>>(&output.stdout).unwrap()
 }
 
-/// The numbers of the members of that role, and of the leader.
+/// Returns the ids of the members with `role`.
 fn ids(members: &[Value], role: &str) -> Vec<u64> {
     let of_role = members.iter().filter(|member| member["role"] == role);
     of_role.map(|member| member["id"].as_u64().unwrap()).collect()
@@ -73,7 +73,8 @@ fn leader(members: &[Value]) -> u64 {
     leader.map_or(0, |member| member["id"].as_u64().unwrap())
 }
 
-/// Repeats a command until it is done: a learner has to catch up, a change has to end.
+/// Retries a command until it succeeds. It fails while a learner catches up or another change is in
+/// progress.
 async fn done(dev: &Dev, arguments: &[&str]) {
     wait::until("a change of the members", DEADLINE, async || {
         let output = server(dev, arguments);
@@ -113,7 +114,7 @@ async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
 
     let first = leader(&members(&dev));
     let others: Vec<u64> = (1..=3).filter(|id| *id != first).collect();
-    // Three become five.
+    // Grow from three masters to five.
     let mut newcomers = Vec::new();
     for id in [4, 5] {
         newcomers.push(join(&dev, id));
@@ -121,7 +122,7 @@ async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
         done(&dev, &["promote", &id.to_string()]).await;
     }
     assert_eq!(ids(&members(&dev), "voter"), [1, 2, 3, 4, 5]);
-    // Five become three: the followers go, then the leader is replaced in one step.
+    // Shrink to three: remove the old followers, then replace the leader in one step.
     for id in &others {
         done(&dev, &["remove", &id.to_string(), "--yes"]).await;
         dev.cluster
@@ -129,7 +130,7 @@ async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
             .await
             .unwrap();
     }
-    assert_eq!(leader(&members(&dev)), first, "nobody else had to lead");
+    assert_eq!(leader(&members(&dev)), first, "the leader must not change");
     let [http, peer] = addresses(&dev, 6);
     let last = dev.cluster.masters()[usize::try_from(first - 1).unwrap()].clone();
     let arguments = ["master", "--id", "6", "--listen", &http, "--join", &last];
@@ -152,12 +153,12 @@ async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
 #[tokio::test]
 async fn leadership_is_given_to_whom_it_is_asked_for() {
     let dev = Dev::start_with(3, 0, &["--master-flag=audit-trail-mb=8"]);
-    // Waits until all features are in force: the trail takes these changes only from then on.
+    // Wait for the highest feature level. The audit log records these changes only from then on.
     dev.last_log().await;
     let first = leader(&members(&dev));
     let to = if first == 3 { 1 } else { 3 };
     for _ in 0..2 {
-        // The second time it leads already.
+        // The second transfer goes to the current leader.
         assert_success(&server(&dev, &["transfer-leader", &to.to_string()]));
         assert_eq!(leader(&members(&dev)), to);
     }
@@ -196,7 +197,7 @@ async fn changes_that_cannot_be_are_refused_and_change_nothing() {
     for id in ["1", "2", "3"] {
         assert_success(&server(&dev, &["remove", id, "--dry-run"]));
     }
-    // A change that would leave no quorum.
+    // A change that would lose the quorum is rejected.
     let silent = (1..=3).find(|id| *id != leader(&members(&dev))).unwrap();
     dev.cluster
         .stop_members(&[Member::Master(usize::try_from(silent - 1).unwrap())])
@@ -211,7 +212,7 @@ async fn changes_that_cannot_be_are_refused_and_change_nothing() {
     assert_eq!(ids(&members(&dev), "voter"), before);
 }
 
-/// Id, type and state of every operation.
+/// Returns the id, type and state of every operation.
 async fn operations(dev: &Dev) -> Vec<String> {
     let listed = dev.read("/api/v1/operations").await;
     let words = |it: &Value| {
@@ -247,7 +248,7 @@ async fn the_next_leader_finishes_a_change_whose_caller_is_gone() {
     dev.last_log().await;
     let first = leader(&members(&dev));
     let [at, _] = addresses(&dev, u16::try_from(first).unwrap());
-    // The caller is sent on to the next leader, and does not go.
+    // The caller is redirected to the next leader and does not follow the redirect.
     let client = reqwest::Client::builder().redirect(Policy::none()).no_proxy().build().unwrap();
     let call =
         client.post(format!("http://{at}/api/v1/servers/remove")).json(&json!({"id": first}));
@@ -256,7 +257,7 @@ async fn the_next_leader_finishes_a_change_whose_caller_is_gone() {
     let [at, _] = addresses(&dev, u16::try_from(others[0]).unwrap());
     assert_success(&holdfast(&["--master", &at, "operation", "wait", "members-1"]));
     assert_eq!(ids(&members(&dev), "voter"), others);
-    // A repeat finds it done.
+    // Repeating the completed change succeeds.
     assert_success(&server(&dev, &["remove", &first.to_string(), "--yes"]));
 }
 

@@ -1,5 +1,4 @@
-//! A local cluster of the built program for one test, started by `holdfast dev` and stopped when
-//! the test ends, and calls to it.
+//! Runs a local cluster for one test. `holdfast dev` starts it, and dropping the handle stops it.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -14,19 +13,19 @@ use chaos::cluster::{Cluster, Member};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// How long any state may take to come about, on a busy machine.
+/// Timeout for every wait. It is generous so that tests pass on a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Role that the tests reserve for.
 pub(crate) const ROLE: &str = "ads";
 
 static BLOCKS: AtomicU32 = AtomicU32::new(0);
-/// Locks on the blocks of this process. They end with it.
+/// Lock files of the port blocks that this process uses. They are held until it exits.
 static TAKEN: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// First port of a block of 40 that nobody listens in, nor in those of the peers 1,000 above and of
-/// `zk://` 2,000 above. All are below the ephemeral ports, and no two blocks meet. A block stays
-/// this process's own while its cluster is down.
+/// Reserves a free block of 40 ports and returns the first. The peer ports (+1,000) and `zk://`
+/// ports (+2,000) are free too. Blocks are disjoint and below the ephemeral range. A lock file
+/// keeps the block reserved while its cluster is down.
 pub(crate) fn free_port() -> u16 {
     for _ in 0..1000 {
         let block = (std::process::id() * 7 + BLOCKS.fetch_add(1, Ordering::Relaxed)) % 168;
@@ -44,14 +43,14 @@ pub(crate) fn free_port() -> u16 {
     panic!("no free block of ports");
 }
 
-/// The built program with these arguments, and no flag from elsewhere.
+/// Builds a `holdfast` command that inherits no `HOLDFAST_*` variables.
 pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
     without_flags(&mut command).args(arguments);
     command
 }
 
-/// Takes flags out of the environment of a command.
+/// Removes all `HOLDFAST_*` variables from a command's environment.
 pub(crate) fn without_flags(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("HOLDFAST_")) {
@@ -61,17 +60,17 @@ pub(crate) fn without_flags(command: &mut Command) -> &mut Command {
     command
 }
 
-/// Runs the built program to its end.
+/// Runs `holdfast` and waits for it to exit.
 pub(crate) fn holdfast(arguments: &[&str]) -> Output {
     command(arguments).output().unwrap()
 }
 
-/// Fails with what the program said unless it succeeded.
+/// Panics with the program's stderr unless it succeeded.
 pub(crate) fn assert_success(output: &Output) {
     assert!(output.status.success(), "{}", errors(output));
 }
 
-/// Standard error as text.
+/// Returns stderr as a string.
 pub(crate) fn errors(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
@@ -85,17 +84,17 @@ pub(crate) struct Dev {
 }
 
 impl Dev {
-    /// Starts a cluster and waits until it serves.
+    /// Starts a cluster and waits until it serves requests.
     pub(crate) fn start(masters: u16, agents: u16) -> Self {
         Self::start_with(masters, agents, &[])
     }
 
-    /// The same with further flags of `holdfast dev`.
+    /// Like `start`, with extra flags for `holdfast dev`.
     pub(crate) fn start_with(masters: u16, agents: u16, further: &[&str]) -> Self {
         Self::start_under(&[], (masters, agents), further)
     }
 
-    /// The same with more in the environment of all its processes.
+    /// Like `start_with`, with extra environment variables for all processes.
     pub(crate) fn start_under(
         environment: &[(&str, &str)],
         (masters, agents): (u16, u16),
@@ -117,8 +116,8 @@ impl Dev {
             "--port",
             &numbers[2],
         ];
-        // Tests see that nothing was proposed by the length of the log: what is refused goes into
-        // it only where a test asks for that.
+        // Tests use the log length to check that nothing was proposed. The audit log would add
+        // entries for rejected requests, so it is off unless a test enables it.
         let says = further.iter().any(|flag| flag.contains("audit-trail-mb"));
         let quiet: &[&str] = if says { &[] } else { &["--master-flag=audit-trail-mb=0"] };
         let mut dev = command(&[&own[..], quiet, further].concat());
@@ -132,7 +131,7 @@ impl Dev {
         Self { folder, port, cluster, client }
     }
 
-    /// `holdfast dev --detach` on the same directory.
+    /// Restarts the cluster with `holdfast dev --detach` on the same directory.
     pub(crate) fn resume(&mut self) -> Output {
         let output = holdfast(&["dev", "--detach", "--dir", self.dir().to_str().unwrap()]);
         self.cluster = Cluster::open(&self.dir()).unwrap();
@@ -147,18 +146,18 @@ impl Dev {
         Path::new(&self.cluster.layout().agents[agent].work_dir)
     }
 
-    /// Place of the leader.
+    /// Returns the leader's index in the list of masters.
     pub(crate) async fn leader(&self) -> usize {
         observe::leader(&self.client, &self.cluster, DEADLINE).await.unwrap()
     }
 
-    /// Address of the leader.
+    /// Returns the leader's address.
     pub(crate) async fn leader_address(&self) -> String {
         let leader = self.leader().await;
         self.cluster.masters()[leader].clone()
     }
 
-    /// The leader's entry of `/slaves` for an agent.
+    /// Returns an agent's entry in the leader's `/slaves`.
     pub(crate) async fn slave(&self, agent: usize) -> Value {
         let http = &self.cluster.layout().agents[agent].http;
         wait::until("the agent's entry", DEADLINE, async || {
@@ -173,8 +172,8 @@ impl Dev {
         self.slave(agent).await["id"].as_str().unwrap().to_owned()
     }
 
-    /// An operator call on an agent of this cluster, sent to the leader; again while that says
-    /// that it executed nothing.
+    /// Sends an operator call for an agent to the leader, and retries while the call is reported as
+    /// not executed.
     pub(crate) async fn operate(&self, agent: usize, kind: &str, resources: &[Value]) -> Outcome {
         let call = operator_call(&self.agent_id(agent).await, kind, resources);
         wait::until("an outcome", DEADLINE, async || {
@@ -189,7 +188,7 @@ impl Dev {
         .unwrap()
     }
 
-    /// No process has written a line that asks an operator to look.
+    /// Asserts that no process has logged an ERROR.
     pub(crate) fn assert_no_errors(&self) {
         let logs = logs(&self.cluster);
         let errors: Vec<&str> = logs.lines().filter(|line| line.contains("ERROR")).collect();
@@ -209,7 +208,7 @@ impl Drop for Dev {
     }
 }
 
-/// What all processes of a cluster have logged.
+/// Returns the logs of all processes in the cluster.
 fn logs(cluster: &Cluster) -> String {
     let log = |member: Member| {
         let bytes = std::fs::read(cluster.log(member)).unwrap_or_default();
@@ -218,12 +217,12 @@ fn logs(cluster: &Cluster) -> String {
     cluster.members().map(log).collect()
 }
 
-/// A v1 operator call.
+/// Builds a v1 operator call.
 pub(crate) fn operator_call(agent_id: &str, kind: &str, resources: &[Value]) -> Value {
     chaos::drills::workload::operator_call(agent_id, kind, resources)
 }
 
-/// A scalar reserved for [`ROLE`] by `ops`.
+/// Builds a scalar resource that `ops` has reserved for [`ROLE`].
 pub(crate) fn reserved(name: &str, amount: f64) -> Value {
     json!({
         "name": name,
@@ -233,7 +232,7 @@ pub(crate) fn reserved(name: &str, amount: f64) -> Value {
     })
 }
 
-/// A volume of [`ROLE`] by `ops`.
+/// Builds a volume that `ops` has created for [`ROLE`].
 pub(crate) fn volume(id: &str, amount: f64) -> Value {
     let mut volume = reserved("disk", amount);
     volume["disk"] = json!({

@@ -1,5 +1,5 @@
-//! Calls without a pause while something else goes on, each under a key of its own: made again
-//! until it is acknowledged, and counted once.
+//! Background write load. Each call has its own idempotency key and is retried until it is
+//! acknowledged, so it takes effect exactly once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::support::harness::{DEADLINE, operator_call, reserved};
 
-/// Reserves one CPU after another from whoever leads, under a key, until it is told to end.
-/// Gives how many calls were acknowledged.
+/// Reserves 0.001 CPUs per call on the leader until `stop` is set. Returns the number of
+/// acknowledged calls.
 pub(crate) async fn load(
     client: Client,
     masters: Vec<String>,
@@ -44,7 +44,7 @@ pub(crate) async fn load(
     acknowledged
 }
 
-/// How many calls of a load an agent's entry holds.
+/// Returns how many load calls are reflected in an agent's `/slaves` entry.
 pub(crate) fn loaded(agent: &Value) -> u64 {
     let held = agent["reserved_resources"]["load"]["cpus"].as_f64().unwrap_or_default();
     format!("{:.0}", held * 1000.0).parse().unwrap()

@@ -1,5 +1,4 @@
-//! Requests with all their headers, and whole answers: for tests that care about more than
-//! whether a call was accepted.
+//! Raw HTTP requests, for tests that check the status, headers or body of a response.
 
 use chaos::client::wait;
 use reqwest::Method;
@@ -8,10 +7,10 @@ use serde_json::Value;
 
 use crate::support::harness::{DEADLINE, Dev, operator_call};
 
-/// The query of a call whose answer comes when the agent has it on its disk.
+/// Path and query for a call that returns once the agent has checkpointed the operation.
 pub(crate) const CHECKPOINTED: &str = "/api/v1?wait=checkpointed&timeout=30s";
 
-/// The answer to a request.
+/// A complete HTTP response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -20,24 +19,24 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// The body as JSON.
+    /// Parses the body as JSON.
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.text)
             .unwrap_or_else(|error| panic!("{} {}: {error}", self.status, self.text))
     }
 
-    /// A header; empty when it is not there.
+    /// Returns a header, or an empty string if it is missing.
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
-    /// The id under which it was accepted.
+    /// Asserts status 202 and returns the operation id.
     pub(crate) fn operation_id(&self) -> &str {
         assert_eq!(self.status, 202, "{}", self.text);
         self.header("holdfast-operation-id")
     }
 
-    /// Fails unless it has that status and its text that part.
+    /// Asserts that the response has `status` and that its body contains `part`.
     pub(crate) fn expect(&self, what: &str, status: u16, part: &str) {
         let text = &self.text;
         assert_eq!(self.status, status, "{what}: {text}");
@@ -45,7 +44,7 @@ impl Answer {
     }
 }
 
-/// One request to one address.
+/// Sends one request without retries or redirects.
 pub(crate) async fn once(
     method: Method,
     address: &str,
@@ -68,8 +67,8 @@ pub(crate) async fn once(
 }
 
 impl Dev {
-    /// A request to the leader, made again while that says that it did nothing (307, 503) and
-    /// when the connection breaks: for calls that may be made twice.
+    /// Sends a request to the leader, and retries on 307, 503 and connection errors. The request
+    /// must be safe to repeat.
     pub(crate) async fn ask(
         &self,
         method: Method,
@@ -77,7 +76,7 @@ impl Dev {
         headers: &[(&str, &str)],
         body: &str,
     ) -> Answer {
-        wait::until("an answer of the leader", DEADLINE, async || {
+        wait::until("a response from the leader", DEADLINE, async || {
             let address = self.leader_address().await;
             let answer = once(method.clone(), &address, path, headers, body).await;
             let answer = answer.map_err(|error| error.to_string())?;
@@ -90,28 +89,29 @@ impl Dev {
         .unwrap()
     }
 
-    /// POST of JSON to the leader.
+    /// Posts JSON to the leader.
     pub(crate) async fn post(&self, path: &str, headers: &[(&str, &str)], body: &Value) -> Answer {
         let headers = [&[("content-type", "application/json")], headers].concat();
         self.ask(Method::POST, path, &headers, &body.to_string()).await
     }
 
-    /// GET of JSON from the leader.
+    /// Gets JSON from the leader.
     pub(crate) async fn read(&self, path: &str) -> Value {
         let answer = self.ask(Method::GET, path, &[], "").await;
         assert_eq!(answer.status, 200, "{path}: {}", answer.text);
         answer.json()
     }
 
-    /// An operator call on resources or volumes of an agent, answered when the agent has it.
+    /// Sends an operator call on an agent's resources or volumes, and waits until the agent has
+    /// checkpointed it.
     pub(crate) async fn call(&self, agent: usize, kind: &str, resources: &[Value]) -> Answer {
         let call = operator_call(&self.agent_id(agent).await, kind, resources);
         self.post(CHECKPOINTED, &[], &call).await
     }
 
-    /// Index of the last entry in the leader's log.
+    /// Waits until the feature level has been raised, then returns the leader's last log index.
     pub(crate) async fn last_log(&self) -> u64 {
-        wait::until("all features in force", DEADLINE, async || {
+        wait::until("the highest feature level", DEADLINE, async || {
             let server = self.read("/api/v1/server").await;
             let is_settled = server["level"] == server["level_known"];
             if is_settled {
@@ -124,7 +124,7 @@ impl Dev {
         .unwrap()
     }
 
-    /// What the leader lists as reserved on an agent, by role.
+    /// Returns an agent's reservations by role, as the leader lists them.
     pub(crate) async fn reserved_on(&self, agent: usize) -> Value {
         self.slave(agent).await["reserved_resources_full"].clone()
     }

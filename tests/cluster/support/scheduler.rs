@@ -1,4 +1,4 @@
-//! A framework for one test: its stream, its calls, and what it has been told so far.
+//! A test framework that makes scheduler calls and records the events that it receives.
 
 use chaos::client::scheduler::{Subscribed, Subscription};
 use chaos::client::{Client, Outcome, wait};
@@ -17,8 +17,8 @@ pub(crate) struct Framework {
     pub(crate) told: Vec<Value>,
 }
 
-/// A framework in `role` that can cope with everything that a test needs, and outlives its stream
-/// for an hour.
+/// Builds a `FrameworkInfo` for `role` with all capabilities that tests need and a failover timeout
+/// of one hour.
 pub(crate) fn info(role: &str) -> Value {
     json!({
         "user": "root",
@@ -36,19 +36,19 @@ pub(crate) fn info(role: &str) -> Value {
 }
 
 impl Framework {
-    /// Subscribes in a role at whoever leads.
+    /// Subscribes to the leader in `role`.
     pub(crate) async fn subscribe(dev: &Dev, role: &str) -> Self {
         Self::subscribe_as(dev, info(role)).await
     }
 
-    /// Subscribes with this info.
+    /// Subscribes with the given `FrameworkInfo`.
     pub(crate) async fn subscribe_as(dev: &Dev, info: Value) -> Self {
         let (client, masters) = (dev.client.clone(), dev.cluster.masters());
         let (id, stream, told) = open(&client, &masters, &info).await;
         Self { id, info, client, masters, stream, told }
     }
 
-    /// Subscribes again under its id; the old stream is not looked at any more.
+    /// Resubscribes with the same framework id and drops the old stream.
     pub(crate) async fn resubscribe(&mut self) {
         self.info["id"] = json!({"value": self.id});
         let (id, stream, told) = open(&self.client, &self.masters, &self.info).await;
@@ -56,8 +56,8 @@ impl Framework {
         (self.stream, self.told) = (stream, told);
     }
 
-    /// Waits for the next event of which `wanted` makes something. None of what came before
-    /// counts.
+    /// Waits for the next event for which `wanted` returns `Some`. Events that were already read
+    /// are not considered.
     pub(crate) async fn next<T>(&mut self, what: &str, wanted: impl Fn(&Value) -> Option<T>) -> T {
         let next = async {
             loop {
@@ -71,10 +71,10 @@ impl Framework {
             }
         };
         let found = tokio::time::timeout(DEADLINE, next).await;
-        found.unwrap_or_else(|_| panic!("{what}: told only {:#?}", self.told))
+        found.unwrap_or_else(|_| panic!("timed out waiting for {what}; received {:#?}", self.told))
     }
 
-    /// Waits for the end of the stream; gives what it said last.
+    /// Waits for the stream to end and returns its last event.
     pub(crate) async fn ended(&mut self) -> Value {
         let end = async {
             while let Some(event) = self.stream.next().await.unwrap() {
@@ -85,7 +85,7 @@ impl Framework {
         self.told.last().cloned().unwrap_or_default()
     }
 
-    /// The offers of the next OFFERS.
+    /// Waits for the next OFFERS event and returns its offers.
     pub(crate) async fn offers(&mut self) -> Vec<Value> {
         self.next("offers", |event| match event["type"] == "OFFERS" {
             true => Some(event["offers"]["offers"].as_array().unwrap().clone()),
@@ -94,7 +94,7 @@ impl Framework {
         .await
     }
 
-    /// The next status of a task.
+    /// Waits for the next status update of a task.
     pub(crate) async fn status(&mut self, task_id: &str) -> Value {
         self.next(&format!("a status of {task_id}"), |event| {
             let status = &event["update"]["status"];
@@ -103,8 +103,7 @@ impl Framework {
         .await
     }
 
-    /// The first status of a task that says `state`; those on the way are acknowledged, and so
-    /// is it.
+    /// Acknowledges a task's status updates until one has `state`, and returns that one.
     pub(crate) async fn reaches(&mut self, task_id: &str, state: &str) -> Value {
         loop {
             let status = self.status(task_id).await;
@@ -122,7 +121,7 @@ impl Framework {
         }
     }
 
-    /// The next status of an operation, by the framework's own id.
+    /// Waits for the next status update of an operation, by framework-assigned id.
     pub(crate) async fn feedback(&mut self, operation_id: &str) -> Value {
         self.next(&format!("a status of operation {operation_id}"), |event| {
             let status = &event["update_operation_status"]["status"];
@@ -131,24 +130,24 @@ impl Framework {
         .await
     }
 
-    /// A call on the open stream, which must be taken.
+    /// Sends a call and asserts that it is accepted.
     pub(crate) async fn call(&self, kind: &str, key: &str, body: Value) {
         assert_eq!(self.try_call(kind, key, body).await, Outcome::Accepted, "{kind}");
     }
 
-    /// A call on the open stream.
+    /// Sends a call and returns its outcome.
     pub(crate) async fn try_call(&self, kind: &str, key: &str, body: Value) -> Outcome {
         let mut call = json!({"type": kind, "framework_id": {"value": self.id}});
         call[key] = body;
         self.client.schedule(&self.stream.address, &self.stream.stream_id, &call).await
     }
 
-    /// ACCEPT of offers; what is left is wanted again at once.
+    /// Accepts offers without a filter on the unused resources.
     pub(crate) async fn accept(&self, offers: &[&Value], operations: &[Value]) {
         self.accept_refusing(0.0, offers, operations).await;
     }
 
-    /// ACCEPT of offers; what is left is not wanted for so many seconds.
+    /// Accepts offers and filters the unused resources for `refuse_seconds`.
     pub(crate) async fn accept_refusing(
         &self,
         refuse_seconds: f64,
@@ -164,7 +163,7 @@ impl Framework {
         self.call("ACCEPT", "accept", body).await;
     }
 
-    /// DECLINE of offers for so many seconds.
+    /// Declines offers for `refuse_seconds`.
     pub(crate) async fn decline(&self, refuse_seconds: f64, offers: &[Value]) {
         let ids: Vec<&Value> = offers.iter().map(|offer| &offer["id"]).collect();
         let body = json!({"offer_ids": ids, "filters": {"refuse_seconds": refuse_seconds}});
@@ -200,25 +199,25 @@ async fn open(
     (id, stream, vec![first])
 }
 
-/// The amount of a scalar in a list of resources, whatever it is reserved for.
+/// Sums a scalar resource over all reservations.
 pub(crate) fn amount(resources: &Value, name: &str) -> f64 {
     let of_name = resources.as_array().unwrap().iter().filter(|resource| resource["name"] == name);
     of_name.filter_map(|resource| resource["scalar"]["value"].as_f64()).sum()
 }
 
-/// An unreserved scalar.
+/// Builds an unreserved scalar resource.
 pub(crate) fn plain(name: &str, amount: f64) -> Value {
     json!({"name": name, "type": "SCALAR", "scalar": {"value": amount}})
 }
 
-/// A scalar that is dynamically reserved for a role by nobody in particular.
+/// Builds a scalar resource that is dynamically reserved for `role` without a principal.
 pub(crate) fn reserved_for(role: &str, name: &str, amount: f64) -> Value {
     let mut resource = plain(name, amount);
     resource["reservations"] = json!([{"type": "DYNAMIC", "role": role}]);
     resource
 }
 
-/// A volume on disk that is reserved for a role.
+/// Builds a volume on disk that is reserved for `role`.
 pub(crate) fn volume_for(role: &str, id: &str, amount: f64) -> Value {
     let mut volume = reserved_for(role, "disk", amount);
     volume["disk"] = json!({
@@ -228,17 +227,17 @@ pub(crate) fn volume_for(role: &str, id: &str, amount: f64) -> Value {
     volume
 }
 
-/// RESERVE with the framework's own id.
+/// Builds a RESERVE with a framework-assigned operation id.
 pub(crate) fn reserve(id: &str, resources: &[Value]) -> Value {
     json!({"type": "RESERVE", "id": {"value": id}, "reserve": {"resources": resources}})
 }
 
-/// CREATE with the framework's own id.
+/// Builds a CREATE with a framework-assigned operation id.
 pub(crate) fn create(id: &str, volumes: &[Value]) -> Value {
     json!({"type": "CREATE", "id": {"value": id}, "create": {"volumes": volumes}})
 }
 
-/// LAUNCH of one command.
+/// Builds a LAUNCH of one command task.
 pub(crate) fn launch(task_id: &str, offer: &Value, resources: &[Value], command: &str) -> Value {
     let task = json!({
         "name": task_id,

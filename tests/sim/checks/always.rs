@@ -1,5 +1,5 @@
-//! What must hold in every moment, whatever fails. Looked at after each step of time, the state
-//! only where it has moved on.
+//! Invariants that must hold at all times, under any fault. They are checked after each simulation
+//! step; those on the replicated state only when the applied index has changed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::Broken;
 use crate::nodes::master::{Masters, Running};
 use crate::observations::Notes;
 
-/// What was seen so far.
+/// Checks the invariants, and keeps the history that they compare against.
 #[derive(Default)]
 pub(crate) struct Watch {
     terms: BTreeMap<u64, u64>,
@@ -22,7 +22,7 @@ pub(crate) struct Watch {
     looked_at: BTreeMap<u64, LogIndex>,
     ends: BTreeMap<OperationId, OperationState>,
     clocks: BTreeMap<LogIndex, Timestamp>,
-    /// Whether agents start with old disks, which is alarming.
+    /// Whether agents may start with old disk copies, which legitimately raises alarms.
     disks_are_restored: bool,
 }
 
@@ -31,7 +31,7 @@ impl Watch {
         Self { disks_are_restored, ..Self::default() }
     }
 
-    /// Looks at the masters after `elapsed` simulated time.
+    /// Checks all running masters at simulated time `elapsed`.
     pub(crate) fn look(
         &mut self,
         masters: &Masters,
@@ -74,11 +74,12 @@ impl Watch {
         })
     }
 
-    /// A vote that was not durable is given twice, and two leaders are elected (Raft §5.2).
+    /// Checks that a master's term never decreases. A master that forgot its vote could vote twice
+    /// and elect two leaders (Raft paper, section 5.2).
     fn terms_never_fall(&mut self, id: u64, leadership: Leadership) -> Result<(), Broken> {
         let term = leadership.term().0;
         let seen = self.terms.entry(id).or_default();
-        // A node that has just started has not said anything yet.
+        // A node that has just started reports term 0.
         if term < *seen && term != 0 {
             return Err(format!("term of master {id} went from {seen} to {term}"));
         }
@@ -86,7 +87,8 @@ impl Watch {
         Ok(())
     }
 
-    /// Two leaders of one term would give one place in the log to two entries (Raft §5.2).
+    /// Checks election safety: two leaders of one term could write different entries at one index
+    /// (Raft paper, section 5.2).
     fn a_term_has_one_leader(&mut self, id: u64, leadership: Leadership) -> Result<(), Broken> {
         let Leadership::Leading { term } = leadership else { return Ok(()) };
         let leader = *self.leaders.entry(term.0).or_insert(id);
@@ -96,8 +98,8 @@ impl Watch {
         Ok(())
     }
 
-    /// The chain over all batches and answers up to an entry is the same on every master, also on
-    /// one that restarted: `apply` is deterministic, and what was applied is never taken back.
+    /// Checks that the digest chain at an index is the same on every master, also after a restart.
+    /// This shows that `apply` is deterministic and that no applied entry is rolled back.
     fn histories_agree(
         &mut self,
         id: u64,
@@ -105,13 +107,13 @@ impl Watch {
         digest: [u8; 32],
     ) -> Result<(), Broken> {
         if *self.digests.entry(index).or_insert(digest) != digest {
-            return Err(format!("master {id} has another history up to {index} than others"));
+            return Err(format!("master {id} has a different digest at index {index}"));
         }
         Ok(())
     }
 
-    /// Cluster time stands in the log: it is the same on every master and never goes back, or
-    /// deadlines would be met on some and missed on others.
+    /// Checks that cluster time at an index is the same on every master and never decreases.
+    /// Otherwise a deadline could expire on some masters and not on others.
     fn cluster_time_agrees(
         &mut self,
         id: u64,
@@ -126,20 +128,21 @@ impl Watch {
         Ok(())
     }
 
-    /// An operation has one end. Who was told that it failed has made another one by now.
+    /// Checks that an operation's terminal state never changes. A client that saw a failure may
+    /// already have retried.
     fn an_end_is_final(&mut self, record: &OperationRecord) -> Result<(), Broken> {
         if !record.is_settled() {
-            // A master that is behind has not heard of the end.
+            // A lagging master may not have applied the outcome yet.
             return Ok(());
         }
         let end = *self.ends.entry(record.operation_id.clone()).or_insert(record.state);
         if end != record.state {
-            return Err(format!("{record} had ended as {end}"));
+            return Err(format!("{record} was already terminal with state {end}"));
         }
         Ok(())
     }
 
-    /// An alarm is the state's own word for what must not happen.
+    /// Checks that the state machine has raised no alarm, except those that old disk copies cause.
     fn no_alarm_is_raised(&self, state: &State) -> Result<(), Broken> {
         let of_old_disks = ["had confirmed", ": foreign "];
         let is_expected = |text: &str| {
@@ -151,7 +154,8 @@ impl Watch {
         }
     }
 
-    /// Nobody touches the directories but the agents: none is ever missed, but by an old disk.
+    /// Checks that no volume is unavailable. Only agents touch the directories, so only an old disk
+    /// copy can cause that.
     fn volumes_are_available(&self, state: &State) -> Result<(), Broken> {
         let mut missed = state.agents().flat_map(|agent| &agent.unavailable);
         match missed.next().filter(|_| !self.disks_are_restored) {
@@ -160,33 +164,34 @@ impl Watch {
         }
     }
 
-    /// Terms and who led them.
+    /// Returns the leader of each term.
     pub(crate) const fn leaders(&self) -> &BTreeMap<u64, u64> {
         &self.leaders
     }
 }
 
-/// An entry that was acknowledged is on the disk: with the next loss it would be gone for good.
+/// Checks that no follower has lost an entry that it acknowledged. One more failure could then lose
+/// a committed entry.
 fn no_follower_loses_entries(status: &Status) -> Result<(), Broken> {
     match status.follower_losses {
         0 => Ok(()),
-        _ => Err(format!("a follower of master {} lost what it had acknowledged", status.id)),
+        _ => Err(format!("a follower of master {} lost acknowledged entries", status.id)),
     }
 }
 
-/// Time that passes while nobody leads does not count, and clocks on walls jump: deadlines are met
-/// by what the leaders measured (architecture §4, *Time*).
+/// Checks that cluster time never exceeds elapsed time. It must count only the time that leaders
+/// measured, and must not follow wall clocks, which jump.
 fn cluster_time_is_nobodys_wall_time(state: &State, elapsed: Duration) -> Result<(), Broken> {
     let clock = state.clock().since(Timestamp::default());
-    // Two machines' time may differ by one step.
+    // The clocks of two machines may differ by one step.
     if clock > elapsed + Duration::from_millis(5) {
         return Err(format!("cluster time is {clock:?} after {elapsed:?}"));
     }
     Ok(())
 }
 
-/// What the log calls confirmed is on the agent's disk: the disk is the proof, and whoever is told
-/// that a volume is there will use it.
+/// Checks that every order that the log marks as confirmed is on the agent's disk. A client that
+/// sees a confirmed volume will use it.
 fn disks_come_first(state: &State, notes: &Notes) -> Result<(), Broken> {
     for agent in state.agents() {
         let machine = agent.info.hostname.trim_start_matches('a').parse().unwrap_or_default();
@@ -194,15 +199,15 @@ fn disks_come_first(state: &State, notes: &Notes) -> Result<(), Broken> {
         if agent.confirmed_seq > stored {
             let confirmed = agent.confirmed_seq;
             return Err(format!(
-                "order {confirmed} of a{machine} is confirmed, stored is {stored}"
+                "order {confirmed} of a{machine} is confirmed, but only {stored} is stored"
             ));
         }
     }
     Ok(())
 }
 
-/// No operation makes or loses resources: reserved or not, volume or not, each agent has as much
-/// as it declared.
+/// Checks that operations neither create nor lose resources: each agent's total quantity equals
+/// what it declared.
 fn totals_are_conserved(state: &State) -> Result<(), Broken> {
     for agent in state.agents() {
         for name in ["cpus", "mem", "disk"] {
@@ -219,25 +224,25 @@ fn totals_are_conserved(state: &State) -> Result<(), Broken> {
     Ok(())
 }
 
-/// What commands work on is what the agent confirmed and the orders after it, in their order
-/// (architecture §4, *Fold, no undo*).
+/// Checks that an agent's total equals its confirmed resources with the pending orders applied in
+/// sequence.
 fn totals_are_folds(state: &State) -> Result<(), Broken> {
     for agent in state.agents() {
         let mut folded = agent.confirmed();
         for record in agent.pending.values().filter(|record| !record.is_settled()) {
             if let Err(why) = folded.apply(&record.operation) {
-                return Err(format!("{record} does not fit what {} confirmed: {why}", agent.id));
+                return Err(format!("{record} cannot be applied on agent {}: {why}", agent.id));
             }
         }
         if folded != agent.total {
-            return Err(format!("{} has {}, its orders make {folded}", agent.id, agent.total));
+            return Err(format!("{} has {}, but its orders yield {folded}", agent.id, agent.total));
         }
     }
     Ok(())
 }
 
-/// Orders of an agent are numbered without a gap from what it confirmed on: a gap would be asked
-/// for for ever.
+/// Checks that an agent's pending orders follow the confirmed one without a gap. The agent would
+/// wait for a missing order forever.
 fn orders_are_dense(state: &State) -> Result<(), Broken> {
     for agent in state.agents() {
         let mut next = agent.confirmed_seq.next();

@@ -1,7 +1,10 @@
-//! What must hold: in every moment (`always.rs`), and when everything is quiet again
-//! (`at_rest.rs`). Each promise is a function of its own that says why. Promises about single
-//! agents and answers stand where they are heard of, in `notes.rs`, `operator.rs` and
-//! `processes.rs`.
+//! The invariants of the simulation, one function each.
+//!
+//! - `always.rs`: invariants that must hold after every step
+//! - `quiescent.rs`: invariants that must hold once faults and load have stopped
+//!
+//! Invariants on a single event or response are checked where it arrives: in `observations.rs`,
+//! `clients/` and `nodes/processes.rs`.
 
 mod always;
 mod quiescent;
@@ -9,5 +12,5 @@ mod quiescent;
 pub(crate) use always::Watch;
 pub(crate) use quiescent::{Rest, hold, is_all_free, is_quiet, masters_are_equal};
 
-/// A promise that was broken.
+/// The description of an invariant violation.
 pub(crate) type Broken = String;

@@ -1,4 +1,4 @@
-//! What must hold once nothing fails any more and nobody asks for anything.
+//! Invariants that must hold once faults and load have stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,18 +15,18 @@ use crate::nodes::agent::volume_name;
 use crate::nodes::master::{Masters, Running};
 use crate::observations::Notes;
 
-/// Everything there is to be compared.
+/// The final state of a run.
 pub(crate) struct Rest<'a> {
-    /// The state of one master; that of the others is the same.
+    /// The state of one master. `masters_are_equal` checks that the others match.
     pub(crate) state: &'a State,
     pub(crate) notes: &'a Notes,
     pub(crate) plots: &'a [Plot],
-    /// What agents' disks hold and which volume directories are there, by machine.
+    /// Each agent's checkpoint and volume directories, by machine number.
     pub(crate) disks: &'a BTreeMap<u64, (Held, Vec<String>)>,
 }
 
-/// Whether all masters have applied the whole log of a leader that all follow, and nothing is
-/// under way.
+/// Returns whether all masters follow one leader and have applied its whole log, and all agents are
+/// registered with nothing pending.
 pub(crate) fn is_quiet(masters: &Masters, size: Size) -> bool {
     let statuses: Vec<_> = masters.values().map(|running| running.master.node().status()).collect();
     let Some(leader) = statuses.iter().find(|s| matches!(s.leadership, Leadership::Leading { .. }))
@@ -49,7 +49,7 @@ pub(crate) fn is_quiet(masters: &Masters, size: Size) -> bool {
         })
 }
 
-/// Whether no master knows a framework or counts any resource as used by one.
+/// Returns whether all frameworks are gone and all their resources are released, on every master.
 pub(crate) fn is_all_free(masters: &Masters) -> bool {
     masters.values().all(|running| {
         running.master.node().read(|replica| {
@@ -60,7 +60,7 @@ pub(crate) fn is_all_free(masters: &Masters) -> bool {
     })
 }
 
-/// All of it.
+/// Checks all invariants of the final state.
 pub(crate) fn hold(rest: &Rest<'_>) -> Result<(), Broken> {
     snapshots_hold_everything(rest.state)?;
     accepted_operations_are_on_record(rest)?;
@@ -72,44 +72,44 @@ pub(crate) fn hold(rest: &Rest<'_>) -> Result<(), Broken> {
     plots_hold_what_was_acknowledged(rest)
 }
 
-/// Every master has the same state, to the last row: a read is answered by any of them.
+/// Checks that all masters have identical state, since any of them can serve a read.
 pub(crate) fn masters_are_equal(masters: &Masters) -> Result<(), Broken> {
     let frozen = |running: &Running| running.master.node().freeze().1;
     let mut states = masters.iter().map(|(id, running)| (id, frozen(running)));
     let Some((first, known)) = states.next() else { return Err("no master is up".to_owned()) };
     for (id, state) in states {
         if *known != *state {
-            return Err(format!("masters {first} and {id} differ at rest"));
+            return Err(format!("masters {first} and {id} differ at the end of the run"));
         }
     }
     Ok(())
 }
 
-/// A master that gets a snapshot is as good as one that applied every entry: what is left out
-/// there is lost as soon as the log is cut.
+/// Checks that the state survives a snapshot round trip. Anything that a snapshot omits is lost
+/// once the log is compacted.
 fn snapshots_hold_everything(state: &State) -> Result<(), Broken> {
     let frozen = state.freeze();
     let chunks = master::state::codec::chunks(&frozen);
     match master::state::codec::thaw(chunks) {
         Ok(thawed) if thawed == *state => Ok(()),
-        Ok(_) => Err("a snapshot holds another state than it was made of".to_owned()),
+        Ok(_) => Err("the state differs after a snapshot round trip".to_owned()),
         Err(error) => Err(format!("a snapshot cannot be read: {error}")),
     }
 }
 
-/// 202 is a promise: whatever fails afterwards, the operation is in the log.
+/// Checks that every operation that was acknowledged with 202 is in the state.
 fn accepted_operations_are_on_record(rest: &Rest<'_>) -> Result<(), Broken> {
     let lost = rest.notes.accepted.iter().find(|id| rest.state.operation(id).is_none());
-    lost.map_or(Ok(()), |id| Err(format!("operation {id} was accepted, and is lost")))
+    lost.map_or(Ok(()), |id| Err(format!("operation {id} was accepted but is not in the state")))
 }
 
-/// Whoever waits for an operation hears of its end once the cluster is whole.
+/// Checks that every operation has reached a terminal state.
 fn operations_have_ended(state: &State) -> Result<(), Broken> {
     let open = state.operations().find(|record| !record.is_settled());
-    open.map_or(Ok(()), |record| Err(format!("{record} never ends")))
+    open.map_or(Ok(()), |record| Err(format!("{record} never reached a terminal state")))
 }
 
-/// The log is the promise, the agent's disk is the proof: both say the same, up to the same order.
+/// Checks that each agent's checkpoint has the same last order and resources as the log.
 fn agents_hold_what_the_log_says(rest: &Rest<'_>) -> Result<(), Broken> {
     for (machine, (held, _)) in rest.disks {
         let agent = rest.state.agent_of(&held.checkpoint_id);
@@ -118,7 +118,7 @@ fn agents_hold_what_the_log_says(rest: &Rest<'_>) -> Result<(), Broken> {
             let (confirmed, given) = (agent.confirmed_seq, agent.last_given());
             let applied = held.applied_seq;
             return Err(format!(
-                "a{machine} stands at {applied}, the log at {confirmed} of {given}"
+                "a{machine} applied order {applied}, but the log confirms {confirmed} of {given}"
             ));
         }
         if agent.total != held.total {
@@ -128,7 +128,7 @@ fn agents_hold_what_the_log_says(rest: &Rest<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// A volume is a directory: none is missing, and none is left behind.
+/// Checks that volumes and directories match one to one.
 fn volumes_have_their_directories(rest: &Rest<'_>) -> Result<(), Broken> {
     for (machine, (held, there)) in rest.disks {
         let mut volumes: Vec<String> = held.total.volumes().map(volume_name).collect();
@@ -140,9 +140,9 @@ fn volumes_have_their_directories(rest: &Rest<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// No volume directory is removed without a committed DESTROY, one for each (architecture §3).
-/// A batch counts once: one that is cut short runs again, and what it makes and destroys, which
-/// nobody has heard of, comes and goes again.
+/// Checks that each removal of a volume directory has its own committed DESTROY. Removals count
+/// once per batch: an interrupted batch is replayed, and creates and destroys its unreported
+/// volumes again.
 fn directories_went_by_order(rest: &Rest<'_>) -> Result<(), Broken> {
     let mut removals: BTreeMap<(u64, &str), BTreeSet<_>> = BTreeMap::new();
     for removal in &rest.notes.removals {
@@ -160,22 +160,22 @@ fn directories_went_by_order(rest: &Rest<'_>) -> Result<(), Broken> {
         });
         let (ordered, count) = (ordered.count(), batches.len());
         if ordered < count {
-            return Err(format!("{volume} went {count} times from a{machine}, ordered {ordered}"));
+            return Err(format!("a{machine} removed {volume} {count} times, expected {ordered}"));
         }
     }
     Ok(())
 }
 
-/// Whoever is told that nothing was done asks again, and a second purge would take what was made
-/// since the first.
+/// Checks that no scope was purged twice. A client retries if it is told that nothing was executed,
+/// and a second purge would remove what was created since the first.
 fn purges_began_once(state: &State) -> Result<(), Broken> {
     let mut scopes = BTreeSet::new();
     let again = state.purges().find(|purge| !scopes.insert(purge.scope.to_string()));
     again.map_or(Ok(()), |purge| Err(format!("{} was purged twice", purge.scope)))
 }
 
-/// Each operator finds what it was promised, once: a call that was repeated under its key was
-/// carried out one time, and one that was refused was not.
+/// Checks that each role holds what its operator expects: a call that was retried with an
+/// idempotency key ran exactly once, and a rejected call did not run.
 fn plots_hold_what_was_acknowledged(rest: &Rest<'_>) -> Result<(), Broken> {
     for plot in rest.plots {
         let total = &rest.disks[&plot.agent].0.total;
@@ -188,7 +188,7 @@ fn plots_hold_what_was_acknowledged(rest: &Rest<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// What is reserved for a role.
+/// Sums the resources that are reserved for `role`.
 fn holding(total: &Resources, role: &str) -> Holding {
     let mut found = Holding::default();
     let of_role = |resource: &&resources::resource::Resource| {

@@ -1,5 +1,4 @@
-//! An operator's side of the public API: one request on one connection, and what it came to. A
-//! real client's HTTP over simulated sockets.
+//! An HTTP client over simulated sockets. Each request uses its own connection.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,19 +19,19 @@ use turmoil::net::TcpStream;
 const OPERATION_ID: &str = "holdfast-operation-id";
 const STREAM_ID: &str = "mesos-stream-id";
 
-/// An answer.
+/// A complete HTTP response.
 #[derive(Debug, Clone)]
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
-    /// `host:port` of the master that leads, where another one says so.
+    /// The leader's `host:port`, from a redirect.
     pub(crate) leader: Option<String>,
-    /// The name of an accepted operation.
+    /// The id of the accepted operation.
     pub(crate) operation_id: Option<String>,
     pub(crate) body: Bytes,
 }
 
 impl Answer {
-    /// The names of what was accepted.
+    /// Returns the ids of the accepted operations, for a single call or a transaction.
     pub(crate) fn operation_ids(&self) -> Vec<String> {
         let body = self.json().unwrap_or_default();
         let of_transaction = body["operation_ids"].as_array().into_iter().flatten();
@@ -40,18 +39,18 @@ impl Answer {
         self.operation_id.clone().into_iter().chain(of_transaction).collect()
     }
 
-    /// Status and body on one line.
+    /// Formats the status and body on one line.
     pub(crate) fn text(&self) -> String {
         format!("{} {}", self.status, String::from_utf8_lossy(&self.body))
     }
 
-    /// The body as JSON.
+    /// Parses the body as JSON.
     pub(crate) fn json(&self) -> Option<Value> {
         serde_json::from_slice(&self.body).ok()
     }
 }
 
-/// A request that may be made again.
+/// A request that can be sent more than once.
 #[derive(Debug, Clone)]
 pub(crate) struct Ask {
     pub(crate) method: Method,
@@ -61,30 +60,30 @@ pub(crate) struct Ask {
 }
 
 impl Ask {
-    /// A POST without an idempotency key.
+    /// Builds a POST without an idempotency key.
     pub(crate) fn post(path: &str, body: &Value) -> Self {
         Self { method: Method::POST, path: path.to_owned(), key: None, body: body.to_string() }
     }
 
-    /// A GET.
+    /// Builds a GET.
     pub(crate) fn get(path: &str) -> Self {
         Self { method: Method::GET, path: path.to_owned(), key: None, body: String::new() }
     }
 }
 
-/// What became of a request: an error before anything was sent is none that may have had an effect.
+/// The result of sending a request. `NotSent` had no effect; `NoResponse` may have had one.
 pub(crate) enum Sent {
     Answered(Answer),
     Withheld,
     Unanswered,
 }
 
-/// Makes a request of a master and waits for the whole answer.
+/// Sends a request to a master and waits for the complete response.
 pub(crate) async fn send(target: &str, ask: &Ask, patience: Duration) -> Sent {
     send_with(target, ask, None, patience).await
 }
 
-/// The same with the id of a scheduler's stream.
+/// Like `send`, with an optional scheduler stream id.
 pub(crate) async fn send_with(
     target: &str,
     ask: &Ask,
@@ -114,7 +113,7 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    /// Sends a SUBSCRIBE. The error is the master's answer, if there was one.
+    /// Sends a SUBSCRIBE. On failure, returns the master's response if there was one.
     pub(crate) async fn open(target: &str, ask: &Ask) -> Result<Self, Option<Answer>> {
         let stream = TcpStream::connect(target).await.map_err(|_| None)?;
         let (response, connection) = request(stream, target, ask, None).await.map_err(|_| None)?;
@@ -130,7 +129,7 @@ impl Events {
         })
     }
 
-    /// The next event; none when the stream has ended. Cancel-safe.
+    /// Returns the next event, or `None` at the end of the stream. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Option<Value> {
         while self.unread.is_empty() {
             let bytes = self.body.frame().await?.ok()?.into_data().ok()?;

@@ -1,5 +1,5 @@
-//! A client for the moments in which two masters believe that they lead: it has the new one promise
-//! something, and asks the old one about it. Operators would seldom be there in time.
+//! A client that runs while two masters act as leader. It writes through the new leader and then
+//! queries the deposed one. Ordinary operators would rarely hit this short window.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,24 +14,24 @@ use crate::clients::operator::Shared;
 use crate::clients::operator_model;
 use crate::nodes::master::public_address;
 
-pub(crate) const MACHINE: &str = "witness";
+pub(crate) const MACHINE: &str = "leadership-probe";
 /// Time before each attempt.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Long enough for late acknowledgements to reach the deposed leader while a read waits.
 const PATIENCE: Duration = Duration::from_millis(600);
 
-/// Two masters that believe that they lead.
+/// Two masters that both act as leader.
 #[derive(Debug, Clone)]
 pub(crate) struct Rivals {
     pub(crate) deposed: u64,
     pub(crate) leader: u64,
-    /// The leader's.
+    /// The new leader's term.
     pub(crate) term: Term,
-    /// Any agent.
+    /// The id of any registered agent.
     pub(crate) agent_id: String,
 }
 
-/// Goes on for as long as there are rivals.
+/// Probes for as long as there are two leaders.
 pub(crate) async fn run(shared: Shared) -> turmoil::Result {
     while !shared.is_over.load(Ordering::Relaxed) {
         tokio::time::sleep(PAUSE).await;
@@ -42,8 +42,8 @@ pub(crate) async fn run(shared: Shared) -> turmoil::Result {
     Ok(())
 }
 
-/// A leader that has not heard of its successor neither shows its old state nor refuses by it
-/// (architecture §4, *Order of an answer* and *Reads*).
+/// Checks that a deposed leader neither serves a stale read nor rejects a call based on its stale
+/// state.
 async fn the_deposed_deny_nothing(
     shared: &Shared,
     rivals: &Rivals,
@@ -59,7 +59,8 @@ async fn the_deposed_deny_nothing(
     let path = format!("/api/v1/operations/{id}");
     let read = Ask { method: Method::GET, path, key: None, body: String::new() };
     shared.notes.lock().is_deposed_asked = true;
-    // Whichever comes first starts a confirmation round, and the other waits for the next one.
+    // The first request starts a leadership confirmation round, and the second waits for the next
+    // one.
     let refusal = async {
         tokio::time::sleep(PAUSE).await;
         ask(rivals.deposed, call("UNRESERVE")).await
@@ -70,7 +71,7 @@ async fn the_deposed_deny_nothing(
     };
     match [answers.0, answers.1].into_iter().flatten().find(denies) {
         Some(answer) => {
-            Err(format!("{id} was accepted, and a deposed leader says {}", answer.text()))
+            Err(format!("{id} was accepted, but a deposed leader returned {}", answer.text()))
         }
         None => Ok(()),
     }

@@ -1,4 +1,10 @@
-//! Clients.
+//! Simulated clients. They generate load over the public HTTP API and check every response.
+//!
+//! - `http.rs`: the HTTP client
+//! - `operator.rs`, `operator_model.rs`: an operator, and its model of the expected state
+//! - `scheduler.rs`: a scheduler that runs short-lived frameworks
+//! - `leadership_probe.rs`: looks for stale responses from a deposed leader
+//! - `probe.rs`: checks that the cluster serves requests
 
 pub(crate) mod http;
 pub(crate) mod leadership_probe;

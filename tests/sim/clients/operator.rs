@@ -1,6 +1,6 @@
-//! An operator that changes reservations and volumes on plots of its own, one call after the
-//! other, and holds the masters to every answer. A call with a key is repeated until its outcome
-//! is known; one without may end in two possibilities.
+//! An operator that changes the reservations and volumes of its own roles, one call at a time, and
+//! checks every response against its model. A call with an idempotency key is retried until its
+//! outcome is known; a call without one can leave two possible states.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,56 +21,57 @@ use crate::clients::operator_model::{Change, Holding, Plot};
 use crate::nodes::master::public_address;
 use crate::observations::Notes;
 
-/// Where all of them sit.
-pub(crate) const MACHINE: &str = "office";
+/// The host that runs all operators and schedulers.
+pub(crate) const MACHINE: &str = "clients";
 
-/// What all operators share with the world.
+/// State shared between the clients and the simulation.
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) notes: Arc<Mutex<Notes>>,
-    /// No operator begins anything new.
+    /// Tells clients to start no new calls.
     pub(crate) is_over: Arc<AtomicBool>,
-    /// Whether operators and schedulers have yet to begin.
+    /// Whether operators and schedulers must still wait before they start.
     pub(crate) is_idle: Arc<AtomicBool>,
-    /// Plots that nobody works on any more.
+    /// Models that are no longer in use. They are checked at the end of the run.
     pub(crate) plots: Arc<Mutex<Vec<Plot>>>,
-    /// How many there were at first.
+    /// The initial number of masters.
     pub(crate) masters: u64,
-    /// Whether the machine after those has been called to become one.
+    /// Whether the spare machine has been started as a master.
     pub(crate) has_spare: Arc<AtomicBool>,
     pub(crate) agents: u64,
-    /// Whether agents start with old disks: a purge spares the volumes that those miss.
+    /// Whether agents may start with old disk copies. A purge skips the volumes that such an agent
+    /// reports as unavailable.
     pub(crate) disks_are_restored: bool,
 }
 
 impl Shared {
-    /// Waits for the end of a trial of the idle cluster.
+    /// Waits until the liveness scenario on the idle cluster has ended.
     pub(crate) async fn until_load_begins(&self) {
         while self.is_idle.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// The public address of any master.
+    /// Returns the public address of a random master.
     pub(crate) fn any_master(&self, random: &mut StdRng) -> String {
         let spare = u64::from(self.has_spare.load(Ordering::Relaxed));
         public_address(random.random_range(1..=self.masters + spare))
     }
 }
 
-/// What a call came to.
+/// The outcome of a call.
 enum Outcome {
     Accepted(Answer),
     Refused(Answer),
     Unknown,
 }
 
-/// How often an operator does what most seldom do. Were all alike, a rare call would hardly ever
-/// meet a rare fault.
+/// The probabilities of an operator's rare actions. They differ between operators, because
+/// otherwise a rare call would almost never coincide with a rare fault.
 struct Habits {
     purges: f64,
     without_key: f64,
-    /// Waits for longer than a master does for its quorum.
+    /// Probability of a client timeout that is longer than the master's quorum timeout.
     patient: f64,
 }
 
@@ -88,9 +89,9 @@ pub(crate) struct Operator {
     random: StdRng,
     habits: Habits,
     shared: Shared,
-    /// The master to ask first.
+    /// The master to try first.
     target: String,
-    /// Ids of the agents by the numbers of their machines.
+    /// Agent ids by machine number.
     agents: BTreeMap<u64, String>,
     plots: Vec<Plot>,
     keys: u64,
@@ -109,7 +110,7 @@ impl Operator {
         Self { id, random, habits, shared, target, agents: BTreeMap::new(), plots, keys: 0 }
     }
 
-    /// Works until it is over, and hands its plots in.
+    /// Makes calls until the fault phase ends, then retires all models.
     pub(crate) async fn run(mut self) -> turmoil::Result {
         self.shared.until_load_begins().await;
         while self.agents.len() < self.agents_wanted()
@@ -133,7 +134,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Leaves a plot to be compared in the end, and takes a new one.
+    /// Retires a model for the final check, and replaces it with one for a new role.
     fn hand_in(&mut self, place: usize) {
         let mut plots = self.shared.plots.lock();
         let fresh = Plot::new(self.plots[place].agent, format!("after-{}", plots.len()));
@@ -145,7 +146,7 @@ impl Operator {
         plots.push(plot);
     }
 
-    /// Has a plot purged, and does not wait for that.
+    /// Starts a purge of a random role without waiting for it to finish.
     async fn purge(&mut self) -> Result<(), Broken> {
         let place = self.random.random_range(0..self.plots.len());
         let body = json!({"role": self.plots[place].role}).to_string();
@@ -161,7 +162,7 @@ impl Operator {
         Ok(())
     }
 
-    /// A new key, or none.
+    /// Returns a new idempotency key, or randomly `None`.
     fn key(&mut self) -> Option<String> {
         self.keys += 1;
         let has_key = !self.random.random_bool(self.habits.without_key);
@@ -191,7 +192,7 @@ impl Operator {
         }
     }
 
-    /// One change of one plot, or of two in a transaction.
+    /// Makes one change to one role, or to two roles in a transaction.
     async fn work(&mut self) -> Result<(), Broken> {
         let count = if self.random.random_bool(0.15) { 2 } else { 1 };
         let first = self.random.random_range(0..self.plots.len());
@@ -204,7 +205,7 @@ impl Operator {
         let Some(ask) = self.request(&changes) else { return Ok(()) };
         let outcome = match self.ask(&ask).await {
             Some(outcome) => outcome,
-            // Nobody led: nothing was done.
+            // No leader was found, so nothing was executed.
             None => return Ok(()),
         };
         match outcome {
@@ -248,8 +249,8 @@ impl Operator {
         Some(Ask { method: Method::POST, path, key: self.key(), body })
     }
 
-    /// What was accepted is found by whoever asks afterwards, on any master: a reader that is
-    /// told of an earlier state takes a volume for lost (architecture §4, *Reads*).
+    /// Records accepted operations and checks that a later read on any master finds them. A stale
+    /// read would make a client believe that a volume is lost.
     async fn accepted(
         &mut self,
         answer: &Answer,
@@ -271,8 +272,9 @@ impl Operator {
         Ok(())
     }
 
-    /// A volume is there when its agent says so; some agents have no room for it. Some operators
-    /// do not wait for that, and destroy it whether it is there or not.
+    /// Usually waits for the outcome of a CREATE, which fails if the agent is out of space.
+    /// Otherwise marks the volume as uncertain, so that it is destroyed next whether or not it
+    /// exists.
     async fn volume_asked(&mut self, id: &str, place: usize, size: u64) -> Result<(), Broken> {
         if self.random.random_bool(0.3) {
             self.plots[place].is_doubtful = true;
@@ -300,7 +302,7 @@ impl Operator {
         }
     }
 
-    /// The state of an operation that was accepted; none when nobody led any more.
+    /// Reads the state of an accepted operation. Returns `None` if the run ended first.
     async fn look_at(&mut self, id: &str) -> Result<Option<String>, Broken> {
         let path = format!("/api/v1/operations/{id}");
         let ask = Ask { method: Method::GET, path, key: None, body: String::new() };
@@ -310,14 +312,14 @@ impl Operator {
                 state.map(Some).ok_or_else(|| format!("operation {id} is shown without a state"))
             }
             Some(Outcome::Refused(answer)) => {
-                Err(format!("{id} was accepted, and a read says {}", answer.text()))
+                Err(format!("{id} was accepted, but a read returned {}", answer.text()))
             }
             Some(Outcome::Unknown) | None => Ok(None),
         }
     }
 
-    /// What was acknowledged can be used at once, and nobody else can take it: only what is free
-    /// for everybody may be gone (architecture §4, *Commands use unconfirmed results at once*).
+    /// Checks that a rejection is legitimate. An acknowledged result is usable at once and belongs
+    /// to this operator, so only unreserved resources can be missing.
     fn refused(
         &mut self,
         ask: &Ask,
@@ -325,9 +327,9 @@ impl Operator {
         answer: &Answer,
     ) -> Result<(), Broken> {
         let text = answer.text();
-        // Nobody waits for the agent any more, or its disk is another one for a while.
+        // The agent is unreachable, or is running on an old disk copy.
         let is_away = ["No agent found", "is at order"].iter().any(|part| text.contains(part));
-        // An old disk knows another directory for a volume that was made again since.
+        // An old disk copy records a different directory for a volume that was recreated since.
         let is_mislaid = self.shared.disks_are_restored && text.contains("is unavailable");
         let is_contended = changes.iter().any(|(_, change)| change.is_contended());
         if is_away || is_mislaid || (answer.status == StatusCode::CONFLICT && is_contended) {
@@ -344,11 +346,12 @@ impl Operator {
         if changes.iter().any(|(place, _)| self.plots[*place].is_doubtful) {
             return Ok(());
         }
-        Err(format!("{} {} was refused: {text}", ask.path, ask.body))
+        Err(format!("{} {} was rejected: {text}", ask.path, ask.body))
     }
 
-    /// Asks master after master until one leads; none when nobody did in time. A call whose
-    /// outcome is open is repeated if it has a key.
+    /// Sends the request to one master after another until the leader responds. Returns `None` if
+    /// the run ends before anything was executed. Reads and calls with a key are retried while
+    /// their outcome is unknown.
     async fn ask(&mut self, ask: &Ask) -> Option<Outcome> {
         let is_repeatable = ask.key.is_some() || ask.method == Method::GET;
         let mut is_open = false;

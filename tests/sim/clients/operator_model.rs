@@ -1,21 +1,21 @@
-//! A plot: one role on one agent that a single operator works on, so that it always knows what
-//! must be there. Also the JSON of what it asks for. Knows no answers.
+//! An operator's model of one role on one agent, and the JSON of its calls. Only that operator
+//! changes the role, so it can predict the role's resources.
 
 use rand::Rng;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value, json};
 
-/// What is reserved for the role.
+/// The resources that are reserved for the role.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Holding {
     pub(crate) cpus: u64,
     /// Reserved disk outside the volume, in MB.
     pub(crate) disk: u64,
-    /// Size of the volume. It always has the same name.
+    /// Size of the volume in MB. The volume always has the same id.
     pub(crate) volume: Option<u64>,
 }
 
-/// One operation on a plot.
+/// One operation on the role's resources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
     Reserve { cpus: u64, disk: u64 },
@@ -27,14 +27,14 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// Whether others may have taken what it needs.
+    /// Returns whether the change competes with other clients for unreserved resources.
     pub(crate) const fn is_contended(self) -> bool {
         matches!(self, Self::Reserve { .. })
     }
 }
 
 impl Holding {
-    /// What is there after a change that was carried out.
+    /// Returns the resources after `change` has been applied.
     pub(crate) fn after(self, change: Change) -> Self {
         let Self { cpus, disk, volume } = self;
         let size = volume.unwrap_or_default();
@@ -53,17 +53,17 @@ impl Holding {
     }
 }
 
-/// A role on an agent.
+/// The expected state of one role on one agent.
 #[derive(Debug, Clone)]
 pub(crate) struct Plot {
     /// Number of the agent's machine.
     pub(crate) agent: u64,
     pub(crate) role: String,
-    /// What is there; more than one possibility after a call without a key whose outcome nobody
-    /// knows. Nothing more is asked for then.
+    /// The possible states. There is more than one after a call without a key whose outcome is
+    /// unknown; the role then gets no further calls.
     pub(crate) holdings: Vec<Holding>,
-    /// Whether the agent may have failed to make the volume: then it is destroyed next, and is
-    /// gone either way.
+    /// Whether the agent may have failed to create the volume. The next call destroys it, so it is
+    /// gone in either case.
     pub(crate) is_doubtful: bool,
 }
 
@@ -72,7 +72,7 @@ impl Plot {
         Self { agent, role, holdings: vec![Holding::default()], is_doubtful: false }
     }
 
-    /// What is certainly there.
+    /// Returns the state if only one is possible.
     pub(crate) fn certain(&self) -> Option<Holding> {
         match self.holdings[..] {
             [holding] => Some(holding),
@@ -80,7 +80,7 @@ impl Plot {
         }
     }
 
-    /// A change that fits what is there.
+    /// Picks a random change that is valid in the current state.
     pub(crate) fn choose(&self, random: &mut StdRng) -> Option<Change> {
         let Holding { cpus, disk, volume } = self.certain()?;
         if self.is_doubtful {
@@ -97,7 +97,7 @@ impl Plot {
                 Change::Unreserve { cpus: part(random, cpus), disk }
             }
             _ => {
-                // Cpus run out soon, and disk alone keeps volumes coming then.
+                // CPUs run out quickly. Reserving only disk keeps volume operations going.
                 let cpus = if random.random_bool(0.5) { random.random_range(1..20) } else { 0 };
                 let disk = random.random_range(1..400);
                 Change::Reserve { cpus, disk }
@@ -114,7 +114,7 @@ impl Plot {
         volume
     }
 
-    /// The change as a member of Mesos' `Offer.Operation`: its type and its body.
+    /// Returns the type and body of the change as a Mesos `Offer.Operation`.
     pub(crate) fn operation(&self, change: Change) -> (&'static str, Value) {
         let amounts = |cpus, disk| {
             let all = [("cpus", cpus), ("disk", disk)];
@@ -143,7 +143,7 @@ impl Plot {
     }
 }
 
-/// A scalar that is reserved for a role.
+/// Builds a scalar resource that is reserved for `role`.
 pub(crate) fn reserved(role: &str, name: &str, amount: u64) -> Value {
     json!({
         "name": name,
@@ -153,7 +153,7 @@ pub(crate) fn reserved(role: &str, name: &str, amount: u64) -> Value {
     })
 }
 
-/// The operator call for one operation.
+/// Builds the operator call for one operation.
 pub(crate) fn call(agent_id: &str, (kind, mut body): (&str, Value)) -> Value {
     let kind = match kind {
         "RESERVE" | "UNRESERVE" => format!("{kind}_RESOURCES"),
@@ -166,7 +166,7 @@ pub(crate) fn call(agent_id: &str, (kind, mut body): (&str, Value)) -> Value {
     Value::Object(call)
 }
 
-/// The body of a transaction.
+/// Builds the body of a transaction.
 pub(crate) fn transaction(members: Vec<(&str, (&str, Value))>) -> Value {
     let members = members.into_iter().map(|(agent_id, (kind, body))| {
         let mut member = Map::from_iter([(kind.to_lowercase(), body)]);

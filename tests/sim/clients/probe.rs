@@ -1,4 +1,4 @@
-//! A client that ends as soon as the cluster serves.
+//! A client that exits as soon as the cluster serves a write and a read.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Tries all masters at once until one accepts a reservation and then shows it.
+/// Tries all masters concurrently until one accepts a reservation and returns it in a read.
 pub(crate) async fn run(masters: u64, agent_id: String) -> turmoil::Result {
     let resources = json!({"resources": [operator_model::reserved("probe", "mem", 1)]});
     let write = &Ask::post("/api/v1", &operator_model::call(&agent_id, ("RESERVE", resources)));

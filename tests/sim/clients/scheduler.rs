@@ -1,7 +1,7 @@
-//! A scheduler that runs one short-lived framework after another. All frameworks share one role
-//! and launch a task on every volume they are offered, so a volume that is offered too early gets
-//! a second user (`processes.rs`). Tasks end by themselves, by KILL, by SHUTDOWN of their
-//! executor, with their agent, and with their framework.
+//! A scheduler that runs one short-lived framework after another. All frameworks share one role and
+//! launch a task on every volume they are offered, so a volume that is offered too early gets a
+//! second user, which `nodes/processes.rs` detects. Tasks end by exiting, by KILL, by SHUTDOWN of
+//! their executor, with their agent, or with their framework.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -28,13 +28,13 @@ pub(crate) struct Scheduler {
     id: u64,
     random: StdRng,
     shared: Shared,
-    /// The master to ask first.
+    /// The master to try first.
     target: String,
     /// The current framework's info, with its id once it has one.
     info: Value,
     /// The agents on which this scheduler has asked for a reservation.
     reserved: BTreeSet<String>,
-    /// Numbers tasks and volumes.
+    /// Counter for task and volume names.
     named: u64,
 }
 
@@ -51,14 +51,15 @@ impl Scheduler {
         while !self.is_over() {
             self.run_framework().await?;
         }
-        // After a change of leader, frameworks have minutes to return. That is too long to wait.
+        // After a leader failover, frameworks have minutes to resubscribe. Tear them down instead
+        // of waiting.
         while !self.tear_down_all().await {
             sleep(PAUSE).await;
         }
         Ok(())
     }
 
-    /// Returns true if there was no framework left.
+    /// Tears down all frameworks. Returns true if there were none.
     async fn tear_down_all(&mut self) -> bool {
         let leader = match send(&self.target, &Ask::get("/frameworks"), PATIENCE).await {
             Sent::Answered(answer) if answer.status.is_success() => {
@@ -135,7 +136,7 @@ impl Scheduler {
         let leader = match timeout(PATIENCE, Events::open(&self.target, &ask)).await {
             Ok(Ok(events)) => return Ok(Some(events)),
             Ok(Err(Some(answer))) if answer.status.is_client_error() => {
-                return Err(format!("{call} was refused: {}", answer.text()));
+                return Err(format!("{call} was rejected: {}", answer.text()));
             }
             Ok(Err(Some(answer))) => answer.leader,
             Ok(Err(None)) | Err(_) => None,
@@ -166,7 +167,7 @@ impl Scheduler {
     async fn handle_status(&mut self, events: &Events, status: &Value) -> Result<(), Broken> {
         let (agent_id, task_id) = (&status["agent_id"], &status["task_id"]);
         if status["state"] == "TASK_ERROR" {
-            return Err(format!("a valid launch was refused: {}", status["message"]));
+            return Err(format!("a valid launch was rejected: {}", status["message"]));
         }
         // The agent's own guard would hide a master that offers a volume too early.
         let message = status["message"].as_str().unwrap_or_default();
@@ -187,7 +188,7 @@ impl Scheduler {
         self.call(events, kind, Some(body)).await
     }
 
-    /// Makes a call once. It may be lost, but the master must not call it malformed.
+    /// Sends a call once. It may be lost, but the master must not reject it as malformed.
     async fn call(&self, events: &Events, kind: &str, body: Option<Value>) -> Result<(), Broken> {
         let mut call = json!({"type": kind, "framework_id": self.info["id"]});
         if let Some(body) = body {
@@ -198,13 +199,13 @@ impl Scheduler {
             Sent::Answered(answer)
                 if answer.status == StatusCode::BAD_REQUEST && !is_outdated(&answer.text()) =>
             {
-                Err(format!("{call} was refused: {}", answer.text()))
+                Err(format!("{call} was rejected: {}", answer.text()))
             }
             Sent::Answered(_) | Sent::Withheld | Sent::Unanswered => Ok(()),
         }
     }
 
-    /// Uses or destroys an offered volume, or else works towards having one.
+    /// Uses or destroys an offered volume. If there is none, reserves disk and creates one.
     fn operations(&mut self, offer: &Value) -> Vec<Value> {
         self.named += 1;
         let name = format!("s{}-{}", self.id, self.named);
@@ -225,7 +226,8 @@ impl Scheduler {
         }
     }
 
-    /// A command task, or a task group with the volume on its task or on its executor.
+    /// Builds the launch of a command task, or of a task group with the volume on its task or
+    /// executor.
     fn launch(&mut self, offer: &Value, volume: &Value, name: &str) -> Option<Value> {
         let mem = unreserved(offer, "mem", 64.0).map(|_| scalar("mem", 32.0))?;
         let task = |resources: &[&Value]| {
@@ -255,7 +257,7 @@ impl Scheduler {
     }
 }
 
-/// Whether a refusal only says that the framework or its stream is gone.
+/// Returns whether a rejection only means that the framework or its stream is gone.
 fn is_outdated(refusal: &str) -> bool {
     ["Framework cannot be found", "stream ID"].iter().any(|part| refusal.contains(part))
 }
@@ -264,7 +266,7 @@ fn scalar(name: &str, amount: f64) -> Value {
     json!({"name": name, "type": "SCALAR", "scalar": {"value": amount}})
 }
 
-/// So much of an unreserved resource, if the offer has it.
+/// Returns `amount` of an unreserved resource if the offer has that much.
 fn unreserved(offer: &Value, name: &str, amount: f64) -> Option<Value> {
     let is_enough = |it: &Value| {
         it["name"] == name

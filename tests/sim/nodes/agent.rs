@@ -1,5 +1,5 @@
-//! One simulated machine with an agent: its core, its session and its checkpoint are the shipped
-//! ones; its volumes are names in memory, its tasks run in `processes.rs`.
+//! A simulated agent machine. The core, session and checkpoint are the real ones. Volumes are
+//! in-memory entries, and tasks run in `processes.rs`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +24,7 @@ use crate::nodes::master::public_address;
 use crate::nodes::processes::ProcessTable;
 use crate::observations::{Notes, Removal};
 
-/// What each agent has.
+/// The resources of every agent.
 const RESOURCES: &str = "cpus:16;mem:4096;disk:8192";
 const CHECKPOINT: &str = "checkpoint";
 
@@ -32,7 +32,7 @@ pub(crate) fn name(id: u64) -> String {
     format!("a{id}")
 }
 
-/// A machine; it outlives its agents.
+/// The state of a machine, which survives agent restarts.
 #[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) id: u64,
@@ -62,7 +62,7 @@ fn config(id: u64, masters: u64) -> agent::Config {
 }
 
 impl Machine {
-    /// One life of its agent, which ends with its disk.
+    /// Runs the agent process. After a power cut it hangs until the simulation crashes the host.
     pub(crate) async fn live(self, masters: u64) -> turmoil::Result {
         self.note_survivors();
         let (rooms, processes) = (self.rooms.clone(), self.processes.clone());
@@ -94,15 +94,16 @@ impl Machine {
         Err(format!("agent {id} ended: {end:?}").into())
     }
 
-    /// A commit in which the power failed may be whole by luck, though nobody was told of it.
+    /// Records commits that survived a power cut by chance, although they were never reported.
     fn note_survivors(&self) {
-        // What cannot be read is for the agent to find.
+        // If the checkpoint is unreadable, the agent reports that at startup.
         if let Ok(held) = self.held_by_a_copy() {
             self.notes.lock().found(self.id, held.unacknowledged);
         }
     }
 
-    /// What its disk holds. A copy is read, so that the agent finds the disk as it was left.
+    /// Reads the checkpoint from a copy of the disk, so that the agent finds the original
+    /// unchanged.
     pub(crate) fn held_by_a_copy(&self) -> Result<Held, String> {
         let copy = Self { disk: SimDisk::default(), ..self.clone() };
         copy.disk.put_back(self.disk.image());
@@ -113,13 +114,13 @@ impl Machine {
         Checkpoint(self.disk.open(Path::new(CHECKPOINT)).expect("simulated files open"))
     }
 
-    /// What its disk holds while no agent runs there.
+    /// Reads the checkpoint. The agent must not be running.
     pub(crate) fn held(&self) -> Result<Held, String> {
         Held::read(self.file())
     }
 }
 
-/// A file of the simulated disk, in the terms of the agent's store.
+/// Adapts a file on the simulated disk to the agent's `Storage` trait.
 #[derive(Debug)]
 struct Checkpoint(Box<dyn File>);
 
@@ -141,29 +142,30 @@ impl Storage for Checkpoint {
     }
 }
 
-/// The volume directories of one machine. They are durable at once.
+/// The volume directories of one machine. Changes are durable immediately.
 pub(crate) struct Rooms {
     id: u64,
     disk: SimDisk,
     processes: Arc<ProcessTable>,
     notes: Arc<Mutex<Notes>>,
-    /// Whether there is no room for some volumes.
+    /// Whether some creations fail for lack of space.
     is_short: bool,
     state: Mutex<Directory>,
 }
 
 struct Directory {
     random: StdRng,
-    /// The directories that are there, by volume.
+    /// The existing directories, by volume name.
     there: BTreeMap<String, Room>,
     made: u64,
 }
 
 struct Room {
     number: u64,
-    /// The order that it is stamped with.
+    /// The order in the directory's stamp.
     made_by: Seq,
-    /// Whether only an old copy of the disk knows of it, which had begun its CREATE. It is empty.
+    /// Whether the directory was created by an old disk copy that replayed its CREATE. Such a
+    /// directory is empty.
     is_stray: bool,
 }
 
@@ -179,12 +181,12 @@ impl Rooms {
         Self { id, disk, processes, notes, is_short, state }
     }
 
-    /// A seed for the next life.
+    /// Returns a seed for the next agent process.
     fn seed(&self) -> u64 {
         self.state.lock().random.random()
     }
 
-    /// The volumes whose directories are there, but for strays.
+    /// Returns the names of the volumes that have a directory, excluding strays.
     pub(crate) fn there(&self) -> Vec<String> {
         let state = self.state.lock();
         let known = state.there.iter().filter(|(_, room)| !room.is_stray);
@@ -192,7 +194,7 @@ impl Rooms {
     }
 }
 
-/// What a volume is known by on its machine.
+/// Returns the name of a volume on its machine: `role/id`.
 pub(crate) fn volume_name(volume: &Resource) -> String {
     let role = volume.reservation_role().map(ToString::to_string).unwrap_or_default();
     let id = volume.volume_id().map(ToString::to_string).unwrap_or_default();

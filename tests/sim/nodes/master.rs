@@ -1,5 +1,4 @@
-//! One simulated machine with a master: how it is set up, and one life of it. The master is the
-//! shipped one, with simulated sockets, disk and clock.
+//! A simulated master machine. It runs the real master over simulated sockets, disk and clock.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,20 +25,20 @@ use crate::world::delayed_acks::{Gate, Gated};
 /// Public port of masters.
 pub(crate) const PORT: u16 = 5050;
 const PEER_PORT: u16 = 6050;
-/// Wall time at the begin of every simulation.
+/// Wall time at the start of every simulation.
 const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 
-/// A master that is up, with the runtime of its machine.
+/// A running master and the runtime of its machine.
 #[derive(Clone)]
 pub(crate) struct Running {
     pub(crate) master: Arc<Master>,
     pub(crate) runtime: Handle,
 }
 
-/// The masters that are up.
+/// The running masters, by id.
 pub(crate) type Masters = BTreeMap<u64, Running>;
 
-/// A machine; it outlives its masters.
+/// The state of a machine, which survives master restarts.
 #[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) id: u64,
@@ -48,11 +47,11 @@ pub(crate) struct Machine {
     pub(crate) faults: Arc<Faults>,
     pub(crate) acks: Arc<Gate>,
     pub(crate) fatal: Recorder,
-    /// Seconds by which its wall clock is wrong.
+    /// Skew of the wall clock, in seconds.
     pub(crate) skew: Arc<AtomicI64>,
     pub(crate) refusing: Refusing,
     pub(crate) masters: Arc<Mutex<Masters>>,
-    /// Whether it is, or is to become, a member.
+    /// Whether the machine runs a master. False for the spare machine until it is needed.
     pub(crate) is_wanted: Arc<AtomicBool>,
 }
 
@@ -60,17 +59,17 @@ pub(crate) fn name(id: u64) -> String {
     format!("m{id}")
 }
 
-/// Where peers reach a master.
+/// Returns the address at which peers reach a master.
 pub(crate) fn peer_address(id: u64) -> String {
     format!("{}:{PEER_PORT}", name(id))
 }
 
-/// Where clients and agents reach a master.
+/// Returns the address at which clients and agents reach a master.
 pub(crate) fn public_address(id: u64) -> String {
     format!("{}:{PORT}", name(id))
 }
 
-/// Whether a master gives this reason for ending because the cluster has removed it.
+/// Returns whether a master's exit reason says that it was removed from the cluster.
 pub(crate) fn is_removal(reason: &str) -> bool {
     reason.contains("was removed from the cluster")
 }
@@ -81,7 +80,7 @@ struct Line {
     flags: master::Flags,
 }
 
-/// The settings by the flags of a real one.
+/// Builds the configuration from real command-line flags.
 fn config(id: u64, size: u64) -> master::Config {
     let peers: Vec<String> = (1..=size).map(|id| format!("{id}={}", peer_address(id))).collect();
     let members = match id <= size {
@@ -106,7 +105,7 @@ fn limits() -> Limits {
     Limits {
         snapshot_entries: 60,
         kept_entries: 10,
-        // A few seconds fill a segment.
+        // Small enough that a few seconds of load fill a segment.
         journal_bytes: 24 << 10,
         trail_bytes: 256 << 10,
         audit_interval: Duration::from_secs(1),
@@ -115,12 +114,12 @@ fn limits() -> Limits {
 }
 
 impl Machine {
-    /// Makes a spare machine start a master from now on. Says whether that was done before.
+    /// Enables the master on this machine. Returns whether it was already enabled.
     pub(crate) fn want(&self) -> bool {
         self.is_wanted.swap(true, Ordering::Relaxed)
     }
 
-    /// One life of its master; none on a spare machine.
+    /// Runs the master process. Returns at once on a spare machine.
     pub(crate) async fn live(self, size: u64) -> turmoil::Result {
         if !self.is_wanted.load(Ordering::Relaxed) {
             self.refusing.lock().insert(public_address(self.id));
@@ -140,7 +139,7 @@ impl Machine {
         let world = World { environment, limits: limits(), wall };
         match Master::start_in(config(self.id, size), world).await {
             Ok(master) => self.serve(Arc::new(master), network).await,
-            // The power failed before it was up.
+            // The power failed during startup.
             Err(_) if self.disk.is_off() => std::future::pending().await,
             Err(refusal)
                 if matches!(refusal, StartError::Wiped(_)) || is_removal(&refusal.to_string()) =>
@@ -164,7 +163,7 @@ impl Machine {
     }
 }
 
-/// What a clock shows that is wrong by so many seconds.
+/// Returns the time of a wall clock that is off by `skew` seconds.
 pub(crate) fn wall_time(skew: i64) -> Timestamp {
     let now = EPOCH + turmoil::sim_elapsed().unwrap_or_default();
     let skewed = match u64::try_from(skew) {

@@ -1,4 +1,8 @@
-//! Nodes.
+//! The simulated machines. Each runs the real master or agent code and outlives its restarts.
+//!
+//! - `master.rs`, `agent.rs`: the two kinds of machine
+//! - `processes.rs`: an agent's simulated executors and tasks
+//! - `threads.rs`: a master's blocking thread pool, with random delays
 
 pub(crate) mod agent;
 pub(crate) mod master;

@@ -1,5 +1,5 @@
-//! The executors and tasks of one simulated machine. Most are slow to die. This table is the truth
-//! about who uses a volume, whatever masters and agents believe.
+//! The executors and tasks of one simulated machine. Most take a while to exit. This table is the
+//! ground truth for which process uses a volume, independent of master and agent state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::nodes::agent::volume_name;
 use crate::nodes::master::wall_time;
 use crate::observations::Notes;
 
-/// It outlives the machine's agents, but not a reboot.
+/// The processes of one machine. They survive an agent restart, but not a reboot.
 pub(crate) struct ProcessTable {
     machine: u64,
     notes: Arc<Mutex<Notes>>,
@@ -30,9 +30,9 @@ pub(crate) struct ProcessTable {
 #[derive(Default)]
 struct Executor {
     volumes: Vec<String>,
-    /// Those that are alive.
+    /// The live tasks.
     tasks: BTreeMap<TaskId, Task>,
-    /// How long it outlives its last task.
+    /// How long the executor keeps running after its last task.
     lingers: Duration,
     ends_at: Option<Timestamp>,
     history: Vec<ProcessEvent>,
@@ -40,7 +40,7 @@ struct Executor {
 
 struct Task {
     volumes: Vec<String>,
-    /// When and how it ends; none for one that runs until it is killed.
+    /// The time and state in which the task ends, or `None` if it runs until it is killed.
     end: Option<(Timestamp, TaskState)>,
 }
 
@@ -58,7 +58,7 @@ impl Executor {
         self.is_alive() && self.volumes.iter().chain(of_tasks).any(|used| used == volume)
     }
 
-    /// Ends the processes whose time has come.
+    /// Ends the processes that are due at `now`.
     fn advance(&mut self, now: Timestamp) {
         let is_due = |_: &TaskId, task: &mut Task| task.end.is_some_and(|(at, _)| at <= now);
         for (id, task) in self.tasks.extract_if(.., is_due) {
@@ -79,24 +79,24 @@ impl ProcessTable {
         Self { machine, notes, random, executors: Mutex::default(), started: Mutex::default() }
     }
 
-    /// Ends every process without a trace.
+    /// Removes all processes without reporting their exit.
     pub(crate) fn reboot(&self) {
         self.executors.lock().clear();
     }
 
-    /// The executors that have not been seen to end.
+    /// Returns the executors whose exit has not been observed.
     pub(crate) fn running(&self) -> Vec<String> {
         let executors = self.executors.lock();
         executors.iter().filter(|(_, it)| it.is_alive()).map(|(name, _)| name.to_string()).collect()
     }
 
-    /// How many executors were ever started.
+    /// Returns how many executors were ever started.
     pub(crate) fn started(&self) -> u64 {
         *self.started.lock()
     }
 
-    /// A volume has one live user at a time: two writers would corrupt its data. `next` says what
-    /// is about to happen to it.
+    /// Records a violation if a live process uses `volume`: two writers would corrupt its data.
+    /// `next` describes what is about to happen to the volume.
     pub(crate) fn expect_unused(&self, volume: &str, next: &str) {
         let mut executors = self.executors.lock();
         executors.values_mut().for_each(|executor| executor.advance(self.now()));
@@ -107,14 +107,14 @@ impl ProcessTable {
         }
     }
 
-    /// No time at all in one case of five, else up to `max_ms`.
+    /// Returns zero one time in five, and otherwise a random delay below `max_ms`.
     fn some_time(&self, max_ms: u64) -> Duration {
         let mut random = self.random.lock();
         let is_prompt = random.random_ratio(1, 5);
         Duration::from_millis(if is_prompt { 0 } else { random.random_range(1..max_ms) })
     }
 
-    /// Some tasks end by themselves.
+    /// Decides whether and when a task exits without being killed.
     fn natural_end(&self) -> Option<(Timestamp, TaskState)> {
         let state = match self.random.lock().random_range(0..6) {
             0 => TaskState::Finished,

@@ -1,5 +1,5 @@
-//! The threads on which a master writes snapshots and its trail. Their jobs begin late and are
-//! heard of late, so that entries are applied and the power fails in between.
+//! The blocking pool on which a master writes snapshots and the audit log. Jobs start late and
+//! report late, so that entries are applied and power cuts happen in between.
 
 use std::io;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use raft::adapter::env::{Executor, InTasks};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-/// Longest wait before a job, and after it.
+/// Longest delay before a job, and after it.
 const WAIT_MAX_MS: u64 = 15;
 
 pub(crate) struct BusyThreads(Mutex<StdRng>);
@@ -29,7 +29,7 @@ impl Executor for BusyThreads {
     fn blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         let wait = || Duration::from_millis(self.0.lock().random_range(0..=WAIT_MAX_MS));
         let (before, after) = (wait(), wait());
-        // As on a thread, it goes on when nobody waits for it any more.
+        // As on a real thread, the job continues if its future is dropped.
         let running = tokio::spawn(async move {
             tokio::time::sleep(before).await;
             job();

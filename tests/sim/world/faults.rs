@@ -1,4 +1,4 @@
-//! Each kind of fault, done to the machines.
+//! Injects each kind of random fault, and heals network faults.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
@@ -14,17 +14,17 @@ use crate::fault_profile::Fault;
 use crate::nodes::master::Running;
 use crate::nodes::{agent, master};
 
-/// Latest arrival of what a late master says.
+/// Maximum latency of the `MasterHighLatency` fault.
 const LATE: Duration = Duration::from_millis(600);
-/// Furthest that a clock jumps, in seconds.
+/// Largest clock jump, in seconds.
 const JUMP_MAX: i64 = 10 * 24 * 3_600;
 
-/// Two machines between which messages are lost.
+/// A partition between two machines.
 #[derive(Debug, Clone)]
 pub(super) struct Apart {
     from: String,
     to: String,
-    /// Whether the way back is open.
+    /// Whether messages still pass from `to` to `from`.
     is_one_way: bool,
 }
 
@@ -36,7 +36,7 @@ impl World {
         })
     }
 
-    /// Something goes wrong, preferably with the leader.
+    /// Injects one random fault of the profile, preferably at the leader.
     pub(super) fn strike(&mut self) {
         let until = self.elapsed() + self.some_time(self.climate.each_ms.clone());
         let id = match self.leader() {
@@ -48,12 +48,13 @@ impl World {
         };
         let agent = self.random.random_range(1..=self.climate.size.agents);
         let (machine, agent_machine) = (master::name(id), agent::name(agent));
-        let fault = *self.climate.faults.choose(&mut self.random).expect("there are some");
+        let fault =
+            *self.climate.faults.choose(&mut self.random).expect("every profile has faults");
         self.note(&format!("{fault:?} {machine} {agent_machine}"));
         match fault {
             Fault::MasterDark => self.power_off(&machine, until),
             Fault::MasterTrips => {
-                // In the middle of a commit, a dozen or so from now.
+                // The power fails during one of the next dozen or so commits.
                 self.masters[&id].disk.trip_in(self.random.random_range(0..100));
             }
             Fault::MasterKilled => self.kill(&machine, until),
@@ -87,7 +88,7 @@ impl World {
                     other.faults.lie_at_random(self.random.random());
                     other.faults.cut();
                 }
-                // Whoever is believed dead does not hear of its successor.
+                // The master that is presumed dead must not learn of its successor.
                 self.part_from(&machine, &self.peers(id), (true, true), until);
             }
             Fault::Handover => self.hand_over(),
@@ -108,12 +109,12 @@ impl World {
         }
     }
 
-    /// The other masters' machines.
+    /// Returns the host names of the other masters.
     pub(super) fn peers(&self, id: u64) -> Vec<String> {
         self.masters.keys().filter(|peer| **peer != id).map(|peer| master::name(*peer)).collect()
     }
 
-    /// What a machine says is lost, or what it is told, or both.
+    /// Drops the outbound messages of `machine`, its inbound messages, or both.
     pub(super) fn part_from(
         &mut self,
         machine: &str,
@@ -154,7 +155,7 @@ impl World {
     }
 
     /// Splits five masters so that three are fully connected, and `outsider` reaches only one of
-    /// them, the bridge. The fifth is mostly cut off, so that the three need the bridge's vote.
+    /// them, the bridge. The fifth is usually cut off, so that the three need the bridge's vote.
     pub(super) fn bridge(&mut self, outsider: u64, until: Duration) {
         let mut others = self.peers(outsider);
         others.truncate(4);
@@ -174,13 +175,13 @@ impl World {
     fn hand_over(&self) {
         let Some(leader) = self.leader() else { return };
         let Running { master, runtime } = self.running.lock()[&leader].clone();
-        // Whether somebody takes over shows by itself.
+        // The transfer may fail under other faults, so its result is ignored.
         runtime.spawn(async move {
             let _handed = master.node().transfer_leadership(None).await;
         });
     }
 
-    /// What was apart comes together when its time is over.
+    /// Heals the partitions and resumes the paused masters that are due at `now`.
     pub(super) fn reunite(&mut self, now: Duration) {
         let due = |until: &Duration| *until <= now;
         for (Apart { from, to, is_one_way }, _) in
@@ -196,7 +197,7 @@ impl World {
         }
     }
 
-    /// The end of all faults.
+    /// Ends all faults.
     pub(super) fn clear_up(&mut self) {
         for machine in self.masters.values() {
             machine.disk.mend();
@@ -205,11 +206,12 @@ impl World {
         self.agents.values().for_each(|machine| machine.disk.mend());
         self.set_latency(LATENCY_MS);
         self.stop_delaying_acks();
-        // Twice: power that failed while a machine was down is noticed when it is up.
+        // Two passes: a power cut that fires while a machine is down is only noticed after its
+        // restart.
         for _ in 0..2 {
             self.black_out();
             self.recover(Duration::MAX);
         }
-        self.note("clear");
+        self.note("all faults healed");
     }
 }

@@ -1,5 +1,6 @@
-//! Acknowledgements that reach a leader late, out of order, and after it was deposed. They prove
-//! nothing about a read that began since, so the witness must not get a stale answer.
+//! Delivers acknowledgements to a leader late, out of order, and after it was deposed. They must
+//! not confirm leadership for a read that began later, so the leadership probe must not get a stale
+//! response.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ enum Phase {
     Armed,
     /// Followers still get the leader's entries, and their acknowledgements pile up.
     Holding { until: Duration },
-    /// The leader is cut off; waits for the witness to ask it about its successor's write.
+    /// The leader is cut off. Waits for the leadership probe to read its successor's write from it.
     CutOff { until: Duration },
     /// The acknowledgements arrive, one connection at a time.
     Releasing { next: Duration },
@@ -79,8 +80,9 @@ impl World {
         self.late_acks = Some(LateAcks { leader, phase });
     }
 
-    /// The others see the leader's connections reset and refused, as behind a firewall that rejects
-    /// packets. They elect at once, while the leader still believes in its quorum.
+    /// Makes the followers see the leader's connections reset and refused, as behind a firewall
+    /// that rejects packets. They hold an election at once, while the leader still assumes that it
+    /// has a quorum.
     fn fake_death_of(&self, leader: u64) {
         for follower in self.masters.values().filter(|machine| machine.id != leader) {
             follower.faults.refuse_knocks();

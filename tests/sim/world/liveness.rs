@@ -1,5 +1,5 @@
-//! Liveness under a bad network. Other faults may legitimately stop the cluster, so a trial runs
-//! before they begin.
+//! Checks liveness under a degraded network. Other faults may legitimately stop the cluster, so
+//! these scenarios run before the fault phase.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::nodes::master;
 const IDLE: Duration = Duration::from_millis(1_200);
 
 impl World {
-    /// Runs this climate's trial, if it has one, and then lets the load begin.
+    /// Runs the profile's liveness scenario, if it has one, and then starts the load.
     pub(super) fn run_trial(&mut self) -> Result<(), Broken> {
         let Some(trial) = self.climate.trial else { return Ok(()) };
         let leader = self.leader().expect("the cluster has just formed");
@@ -63,7 +63,7 @@ impl World {
                 self.note_masters();
                 let limit = probe::LIMIT;
                 return Err(format!(
-                    "a connected majority serves nothing for {limit:?} {condition}"
+                    "a connected majority served no request for {limit:?} {condition}"
                 ));
             }
         }

@@ -1,5 +1,5 @@
-//! A master whose place another machine takes for ever, as an operator does it. What the change
-//! came to is not heard when the leader dies meanwhile: it is asked for again.
+//! Replaces a master with the spare machine through the operator API. The response is lost if the
+//! leader fails meanwhile, so the request is repeated until the membership has changed.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use super::World;
 use crate::clients::http::{Ask, send};
 use crate::nodes::master::{Running, name, peer_address, public_address};
 
-/// How long an answer is waited for.
+/// Time to wait for a response before repeating the request.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// A change of members that is under way.
+/// A membership change in progress.
 pub(super) struct Replacing {
     old: u64,
     new: u64,
@@ -24,32 +24,32 @@ pub(super) struct Replacing {
 }
 
 impl World {
-    /// The spare machine takes the place of a master, once.
+    /// Starts replacing master `old` with the spare machine, at most once per run.
     pub(super) fn replace(&mut self, old: u64) {
         let new = self.climate.size.masters + 1;
         let machine = &self.masters[&new];
         if !machine.want() {
             self.replacing = Some(Replacing { old, new, asked_at: None });
-            // One that is down starts when it is back.
+            // If the spare machine is down, its master starts when it comes back.
             if !self.down.contains_key(&name(new)) {
                 self.start(&name(new));
             }
         }
     }
 
-    /// Whether this master is being replaced, or was.
+    /// Returns whether this master is being replaced or has been.
     pub(super) fn is_replaced(&self, id: u64) -> bool {
         self.replacing.as_ref().is_some_and(|it| it.old == id) || self.retired.contains(&name(id))
     }
 
-    /// Whether every change of members has come to its end, and has that on record.
+    /// Returns whether all membership changes have finished and their outcomes are applied.
     pub(super) fn is_settled(&self) -> bool {
         let is_idle = |it: &Replica| it.state().member_operations_pending().next().is_none();
         self.replacing.is_none()
             && self.running.lock().values().all(|it| it.master.node().read(is_idle))
     }
 
-    /// Asks for the change until it is made; then the old machine goes for ever.
+    /// Repeats the request until the change is complete, then retires the old machine.
     pub(super) fn go_on_replacing(&mut self) {
         let Some(Replacing { old, new, asked_at }) = self.replacing else { return };
         let now = self.elapsed();

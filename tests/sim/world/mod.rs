@@ -1,7 +1,14 @@
-//! The simulated machines, and time: under faults first, and then until everything is quiet. Half
-//! of the processor's time goes to stepping machines, busy or not, so none runs without need. Its
-//! parts are `world/faults.rs`, `world/ambush.rs`, `world/late_acks.rs`, `world/trials.rs`,
-//! `world/power.rs`, `world/restored.rs`, `world/members.rs`.
+//! The simulation loop: forms a cluster, injects faults, waits for quiescence and checks the final
+//! state. Stepping the hosts takes half of the CPU time, even when they are idle, so a host runs
+//! only while it is needed.
+//!
+//! - `faults.rs`: injects random faults
+//! - `triggered_faults.rs`: injects faults at specific moments
+//! - `late_acks.rs`, `delayed_acks.rs`: the late acknowledgement fault, and its network wrapper
+//! - `liveness.rs`: checks that the cluster serves under a degraded network
+//! - `power.rs`: power cuts, kills and restarts
+//! - `restored.rs`: agents that start with an old disk copy
+//! - `members.rs`: replacement of a master
 
 pub(crate) mod delayed_acks;
 mod faults;
@@ -44,11 +51,11 @@ use crate::nodes::{agent, master};
 use crate::observations::Notes;
 use crate::recorder::Recorder;
 
-/// Simulated time in which everything must be quiet after the weather.
+/// Simulated time within which the cluster must become quiescent after the last fault.
 const CALM: Duration = Duration::from_secs(60);
-/// Steps of time without any event that count as quiet.
+/// Number of consecutive idle steps that count as quiescence.
 const STILL: u32 = 300;
-/// Latency of messages in good weather, in milliseconds.
+/// Message latency without faults, in milliseconds.
 const LATENCY_MS: std::ops::RangeInclusive<u64> = 1..=5;
 
 pub(crate) struct World {
@@ -63,17 +70,17 @@ pub(crate) struct World {
     shared: Shared,
     watch: Watch,
     trace: Vec<String>,
-    /// Machines without a process, and when it comes back.
+    /// Machines that are down, with their restart times.
     down: BTreeMap<String, Duration>,
-    /// Machines that do not hear each other, and until when.
+    /// Active partitions, with their end times.
     apart: Vec<(Apart, Duration)>,
-    /// Masters that stand still, and until when.
+    /// Paused masters, with their resume times.
     stopped: BTreeMap<u64, Duration>,
     restored: Restored,
     before: Before,
     late_acks: Option<LateAcks>,
     replacing: Option<Replacing>,
-    /// Machines whose place another one has taken.
+    /// Machines that have been replaced.
     retired: BTreeSet<String>,
     _seeded: Seeded,
 }
@@ -142,17 +149,17 @@ impl World {
         }
     }
 
-    /// Simulated time so far.
+    /// Returns the simulated time so far.
     pub(crate) fn elapsed(&self) -> Duration {
         self.sim.elapsed()
     }
 
-    /// What happened.
+    /// Returns the trace of the run.
     pub(crate) fn trace(&self) -> &[String] {
         &self.trace
     }
 
-    /// Lets the weather pass; then everything must be whole again.
+    /// Runs the fault phase, heals all faults, and checks that the cluster recovers.
     pub(crate) fn run(&mut self) -> Result<(), Broken> {
         self.until_formed()?;
         self.run_trial()?;
@@ -180,8 +187,8 @@ impl World {
         Duration::from_millis(self.random.random_range(range_ms))
     }
 
-    /// Files are made in peace: what a cut leaves of a file that was never whole is tested where
-    /// files are made.
+    /// Forms the cluster without faults. Power cuts during file creation are covered by the storage
+    /// tests.
     fn until_formed(&mut self) -> Result<(), Broken> {
         while !self.is_quiet() {
             self.tick()?;
@@ -192,7 +199,7 @@ impl World {
         Ok(())
     }
 
-    /// One step of simulated time, and a look at everything. Says whether all clients have ended.
+    /// Advances one step and checks the invariants. Returns whether all clients have finished.
     fn tick(&mut self) -> Result<bool, Broken> {
         let have_ended = self.sim.step().map_err(|error| error.to_string())?;
         if let Some(broken) = self.notes.lock().broken.take() {
@@ -204,13 +211,13 @@ impl World {
         Ok(have_ended)
     }
 
-    /// A master ends itself only when its disk fails or it was removed: whatever else it takes for
-    /// fatal, its peers would do too, and nobody would be left.
+    /// Checks that a master exits only after a disk failure or its removal. Any other fatal error
+    /// would hit its peers too, and take down the cluster.
     fn no_master_gives_up(&self) -> Result<(), Broken> {
         for (id, machine) in self.masters.iter().filter(|(_, machine)| !machine.disk.is_off()) {
             let is_expected = |reason: &String| self.is_replaced(*id) && master::is_removal(reason);
             if let Some(reason) = machine.fatal.seen().iter().find(|it| !is_expected(it)) {
-                return Err(format!("master {id} gives up: {reason}"));
+                return Err(format!("master {id} exited: {reason}"));
             }
         }
         Ok(())
@@ -226,7 +233,7 @@ impl World {
             && checks::is_all_free(&self.running.lock())
     }
 
-    /// Runs until nothing happens any more.
+    /// Runs until the cluster is quiescent.
     fn settle(&mut self) -> Result<(), Broken> {
         let deadline = self.elapsed() + CALM;
         let mut still = 0;
@@ -237,20 +244,21 @@ impl World {
             still = if is_still { still + 1 } else { 0 };
             if self.elapsed() > deadline {
                 self.note_masters();
-                return Err(format!("nothing is quiet {CALM:?} after the last fault"));
+                return Err(format!("the cluster is not quiescent {CALM:?} after the last fault"));
             }
         }
         Ok(())
     }
 
-    /// Everything at rest: masters, agents' disks, and what operators were told.
+    /// Compares the masters' state, the agents' disks and the operators' models.
     fn compare(&mut self) -> Result<(), Broken> {
         let running = self.running.lock().clone();
         checks::masters_are_equal(&running)?;
-        let (index, state) = running.values().next().expect("all are up").master.node().freeze();
+        let (index, state) =
+            running.values().next().expect("all masters are running").master.node().freeze();
         let mut disks = BTreeMap::new();
         for (id, machine) in &self.agents {
-            // What a power cut leaves, so that nothing counts that was only in memory.
+            // Cut the power first, so that only durable state counts.
             machine.disk.cut(self.random.random());
             self.sim.crash(agent::name(*id));
             disks.insert(*id, (machine.held()?, machine.rooms.there()));
@@ -271,7 +279,7 @@ impl World {
         Ok(())
     }
 
-    /// Where each master stands, for whoever has to find out why.
+    /// Adds the status of each master and agent to the trace, for debugging.
     fn note_masters(&mut self) {
         for (id, running) in self.running.lock().iter() {
             let node = running.master.node();
@@ -295,7 +303,7 @@ impl World {
     }
 }
 
-/// The machines with operators, schedulers and the witness.
+/// Adds the hosts for the operators, the schedulers and the leadership probe.
 fn clients(sim: &mut Sim<'static>, random: &mut StdRng, size: Size, shared: &Shared) {
     let operators =
         (1..=size.operators).map(|id| Operator::new(id, random.random(), shared.clone()).run());
@@ -308,7 +316,7 @@ fn clients(sim: &mut Sim<'static>, random: &mut StdRng, size: Size, shared: &Sha
     sim.host(leadership_probe::MACHINE, move || leadership_probe::run(witnessed.clone()));
 }
 
-/// The machines with agents.
+/// Adds the agent hosts.
 fn agents(
     sim: &mut Sim<'static>,
     random: &mut StdRng,
@@ -330,7 +338,7 @@ fn agents(
     machines.collect()
 }
 
-/// Simulated time and network, which follow from a seed.
+/// Builds the simulated clock and network for `seed`.
 fn simulator(seed: u64) -> Sim<'static> {
     turmoil::Builder::new()
         .rng_seed(seed)

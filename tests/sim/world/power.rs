@@ -1,4 +1,4 @@
-//! Processes that end and machines that go dark, and their return.
+//! Power cuts, process kills and restarts.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::World;
 use crate::disk::SimDisk;
 use crate::nodes::{agent, master};
 
-/// The number of a master's machine; none for others.
+/// Returns the master id in a host name, or `None` for other hosts.
 fn master_of(machine: &str) -> Option<u64> {
     machine.strip_prefix('m')?.parse().ok()
 }
@@ -22,12 +22,12 @@ impl World {
         }
     }
 
-    /// The machine goes dark, and forgets what it had not synced.
+    /// Cuts the machine's power, which discards unsynced writes.
     pub(super) fn power_off(&mut self, machine: &str, until: Duration) {
         if !self.is_up(machine) {
             return;
         }
-        // The power goes first: a process that ends in good order would still write.
+        // Cut the disk first, because the process could still write while it is dropped.
         let seed = self.random.random();
         self.disk(machine).cut(seed);
         if let Some(agent) = self.agents.values().find(|it| agent::name(it.id) == machine) {
@@ -39,7 +39,7 @@ impl World {
         }
     }
 
-    /// The process dies; its machine and its disk live, and connections to it are refused.
+    /// Kills the process. The disk keeps its contents, and the host refuses connections.
     pub(super) fn kill(&mut self, machine: &str, until: Duration) {
         if self.is_up(machine) {
             self.end(machine, until);
@@ -47,14 +47,14 @@ impl World {
         }
     }
 
-    /// Whether something may happen to the machine now.
+    /// Returns whether the machine is running normally and can take a fault.
     fn is_up(&self, machine: &str) -> bool {
         !self.down.contains_key(machine)
             && !self.retired.contains(machine)
             && !self.is_restored(machine)
     }
 
-    /// The machine goes for ever.
+    /// Shuts the machine down permanently.
     pub(super) fn retire(&mut self, machine: &str) {
         self.end(machine, Duration::MAX);
         self.refuse(machine);
@@ -79,7 +79,7 @@ impl World {
         }
     }
 
-    /// Machines whose power failed in the middle of a write go down.
+    /// Takes down the machines whose disk lost power in the middle of a write.
     pub(super) fn black_out(&mut self) {
         let masters = self.masters.iter().map(|(id, m)| (master::name(*id), &m.disk));
         let agents = self.agents.iter().map(|(id, m)| (agent::name(*id), &m.disk));
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// A new process, which takes connections.
+    /// Starts the machine's process and accepts connections again.
     pub(super) fn start(&mut self, machine: &str) {
         self.note(&format!("{machine} starts"));
         if let Some(id) = master_of(machine) {
@@ -101,7 +101,7 @@ impl World {
         self.sim.bounce(machine);
     }
 
-    /// What was down comes back when its time is over.
+    /// Ends the outages, disk swaps and partitions that are due at `now`.
     pub(super) fn recover(&mut self, now: Duration) {
         let due: Vec<String> = self.down.extract_if(.., |_, at| *at <= now).map(|m| m.0).collect();
         due.iter().for_each(|machine| self.start(machine));

@@ -1,5 +1,5 @@
-//! An agent that starts with an old copy of its disk. The masters must notice, give it no order,
-//! and let nothing be removed; with the right disk back it goes on as if nothing had been.
+//! Restarts an agent with an old copy of its disk. The masters must detect this, send it no orders
+//! and allow no removals. Once it has its current disk back, it must continue normally.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,37 +12,37 @@ use crate::nodes::agent;
 
 type Image = BTreeMap<PathBuf, Vec<u8>>;
 
-/// Copies of agents' disks, and disks that wait to be put back.
+/// Old copies of agent disks, and the current disks that are swapped out.
 #[derive(Default)]
 pub(super) struct Restored {
     /// By agent, with the last order that the copy holds or will replay.
     copies: BTreeMap<u64, (Seq, Image)>,
-    /// The right disk, and when it comes back.
+    /// By agent: the current disk, and the time at which it is swapped back in.
     right: BTreeMap<u64, (Image, Duration)>,
 }
 
 impl World {
-    /// Whether another disk stands in the place of an agent's own.
+    /// Returns whether the agent is running on an old disk copy.
     pub(super) fn is_restored(&self, machine: &str) -> bool {
         self.restored.right.keys().any(|id| agent::name(*id) == machine)
     }
 
-    /// Takes a copy the first time, and puts it in the disk's place the next time, if the log has
-    /// gone on since.
+    /// Copies the agent's disk on the first call. The next call swaps the copy in, if later orders
+    /// have been confirmed since.
     pub(super) fn restore(&mut self, id: u64, until: Duration) {
         let (machine, disk) = (agent::name(id), self.agents[&id].disk.clone());
         if self.down.contains_key(&machine) || self.is_restored(&machine) || disk.is_off() {
             return;
         }
         let Some((held, copy)) = self.restored.copies.remove(&id) else {
-            let held = self.agents[&id].held_by_a_copy().expect("a synced checkpoint is whole");
+            let held = self.agents[&id].held_by_a_copy().expect("a synced checkpoint is readable");
             self.restored.copies.insert(id, (held.begun_seq, disk.image()));
             return;
         };
         if self.confirmed(id) <= held {
             return;
         }
-        // The right disk loses what it had not synced, as any.
+        // The current disk loses its unsynced writes, as in any power cut.
         disk.mend();
         disk.cut(0);
         self.sim.crash(machine.as_str());
@@ -53,7 +53,7 @@ impl World {
         self.sim.bounce(machine);
     }
 
-    /// The last order that every coming leader knows to be confirmed.
+    /// Returns the last order that every running master has applied as confirmed.
     fn confirmed(&self, id: u64) -> Seq {
         let running = self.running.lock();
         let confirmed = running.values().map(|running| {
@@ -66,7 +66,7 @@ impl World {
         confirmed.min().unwrap_or(Seq(0))
     }
 
-    /// The right disks come back when their time is over.
+    /// Swaps back the current disks that are due at `now`.
     pub(super) fn put_back(&mut self, now: Duration) {
         let due: Vec<(u64, Image)> = self
             .restored

@@ -1,5 +1,5 @@
-//! Faults that wait for their moment. Some windows are a few milliseconds wide, and a fault at a
-//! time of chance meets one in thousands of seeds.
+//! Injects faults when a specific condition occurs. Some windows are a few milliseconds wide, and a
+//! randomly timed fault hits them only once in thousands of seeds.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::clients::leadership_probe::Rivals;
 use crate::fault_profile::Ambush;
 use crate::nodes::{agent, master};
 
-/// What was so one step of time ago.
+/// Values from the previous step, for detecting changes.
 #[derive(Default)]
 pub(super) struct Before {
     terms: BTreeMap<u64, u64>,
@@ -21,7 +21,7 @@ pub(super) struct Before {
 }
 
 impl World {
-    /// Looks whether the moment has come that this climate waits for.
+    /// Injects the profile's triggered fault if its condition holds.
     pub(super) fn lie_in_wait(&mut self) {
         let rivals = self.rivals();
         let victim = match self.climate.ambush {
@@ -48,7 +48,7 @@ impl World {
         }
     }
 
-    /// A master whose term has just risen.
+    /// Returns a master whose term has just increased.
     fn new_voter(&mut self) -> Option<u64> {
         self.running.lock().iter().find_map(|(id, running)| {
             let term = running.master.node().leadership().borrow().term().0;
@@ -57,14 +57,14 @@ impl World {
         })
     }
 
-    /// An agent that has just removed a directory.
+    /// Returns an agent that has just removed a directory.
     fn new_remover(&mut self) -> Option<u64> {
         let removals = &self.notes.lock().removals;
         let seen = std::mem::replace(&mut self.before.removals, removals.len());
         removals.get(seen).map(|removal| removal.agent)
     }
 
-    /// The leader, some milliseconds after an agent failed to make a volume.
+    /// Returns the leader a few milliseconds after an agent failed to create a volume.
     fn hearer_of_failure(&mut self) -> Option<u64> {
         let failures = self.notes.lock().failures;
         (failures > self.before.failures && self.random.random_ratio(1, 10)).then_some(())?;
@@ -72,8 +72,8 @@ impl World {
         self.leader()
     }
 
-    /// Drives an agent from one leader to the other without a restart, after which it would need
-    /// an entry in the log: the deposed one can welcome it then.
+    /// Resets connections so that an agent alternates between the two leaders. The agent is not
+    /// restarted: it then needs no log entry to reconnect, so the deposed leader can accept it.
     fn drive_between(&mut self, rivals: &Rivals) {
         let agent = self.random.random_range(1..=self.climate.size.agents);
         let has_left = self.notes.lock().obeyed(agent) == Some(rivals.term);
@@ -82,15 +82,15 @@ impl World {
         }
     }
 
-    /// A leader with entries on their way hears nothing more: the next one commits them, and
-    /// their callers wait here.
+    /// Drops the inbound messages of a leader that has uncommitted entries. Its successor commits
+    /// them while the callers are still waiting on the old leader.
     fn deafen_proposer(&mut self) {
         let is_due = self.apart.is_empty() && self.random.random_ratio(1, 100);
         let Some(id) = self.leader().filter(|_| is_due) else { return };
         let status = self.running.lock()[&id].master.node().status();
         if status.last_log > status.committed {
             let until = self.elapsed() + self.some_time(3_000..6_000);
-            self.note(&format!("m{id} is deaf"));
+            self.note(&format!("m{id} receives no messages"));
             self.part_from(&master::name(id), &self.peers(id), (false, true), until);
         }
     }

@@ -1,5 +1,4 @@
-//! Commands about whole agents, and what readers see of agents that are drained, unreachable or
-//! gone.
+//! Tests the calls that drain, deactivate and remove agents, and how such agents appear in reads.
 
 use serde_json::{Value, json};
 
@@ -28,7 +27,7 @@ async fn slave(leader: &str) -> Value {
     json(leader, "/slaves").await.unwrap()["slaves"][0].clone()
 }
 
-/// What a leader did is told with its next tick.
+/// Waits until a counter is 1. The leader publishes counters on its next tick.
 async fn counted(leader: &str, name: &str) {
     until(name, async || metric(leader, name).await == 1.0).await;
 }
@@ -108,7 +107,7 @@ async fn a_deactivated_agent_is_known_and_not_used() {
         (&state["activated_slaves"], &state["deactivated_slaves"]),
         (&json!(0.0), &json!(1.0)),
     );
-    // It is still an agent: operators may reserve on it.
+    // Operators can still reserve on a deactivated agent.
     assert_eq!(call(&leader, "", &reservation(&agent, 1.0)).await.status, 202);
     assert_eq!(text(&call(&leader, "", &about("REACTIVATE_AGENT", id)).await), (200, ""));
     assert_eq!(slave(&leader).await["active"], true);

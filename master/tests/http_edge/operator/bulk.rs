@@ -1,5 +1,5 @@
-//! `OperatorService.Execute`: the same calls as over HTTP, many on one stream. Every refusal is
-//! that of its HTTP sister, and a stream that must end has answered everything before.
+//! Tests `OperatorService.Execute`, which carries many calls on one gRPC stream. Its errors match
+//! those of HTTP, and a stream responds to all its calls before it ends.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use crate::security::authz::{guarded, guarded_with};
 use crate::support::calls::{call, reservation, reserved_cpus, send};
 use crate::support::{Agent, Cluster, client, json, until};
 
-/// An open stream.
+/// An open `Execute` stream.
 struct Bulk {
     requests: mpsc::Sender<ExecuteRequest>,
     answers: Streaming<ExecuteResponse>,
@@ -46,7 +46,7 @@ impl Bulk {
         Ok(Self { requests, answers })
     }
 
-    /// Sends calls under tags from 1, and gives their outcomes by tag.
+    /// Sends the calls with tags starting at 1, and returns their outcomes by tag.
     async fn execute(&mut self, calls: Vec<Call>) -> BTreeMap<u64, Outcome> {
         let count = calls.len();
         let tagged = (1..).zip(calls).map(|(tag, call)| Call { tag, ..call });
@@ -57,7 +57,7 @@ impl Bulk {
     async fn outcomes(&mut self, count: usize) -> BTreeMap<u64, Outcome> {
         let mut outcomes = BTreeMap::new();
         while outcomes.len() < count {
-            let response = self.answers.message().await.unwrap().expect("the stream goes on");
+            let response = self.answers.message().await.unwrap().expect("the stream is open");
             for answer in response.answers {
                 let before = outcomes.insert(answer.tag, answer.outcome.unwrap());
                 assert_eq!(before, None, "tag {} is answered once", answer.tag);
@@ -117,7 +117,7 @@ async fn calls_and_refusals_are_those_of_http() {
     let name = operation_id(&first).to_owned();
     let record = json(&leader, &format!("/api/v1/operations/{name}")).await.unwrap();
     assert_eq!(record["agent_id"], id);
-    // A key is one name by either way.
+    // gRPC and HTTP share idempotency keys.
     assert_eq!(operation_id(&bulk.one(keyed.clone()).await), name);
     let url = format!("http://{leader}/api/v1");
     let body = reservation(&agent, 1.0);
@@ -126,7 +126,7 @@ async fn calls_and_refusals_are_those_of_http() {
     let reused = Call { what: single(reserve(id, 2.0)).what, ..keyed };
     assert_eq!(refused(bulk.one(reused).await).status, 422);
 
-    // The same words as over HTTP, and every number.
+    // The error has the same message and details as over HTTP.
     let no = refused(bulk.one(single(reserve(id, 100.0))).await);
     let url = format!("http://{leader}/api/v1");
     let body = reservation(&agent, 100.0);
@@ -157,7 +157,7 @@ async fn calls_and_refusals_are_those_of_http() {
     }
 }
 
-/// All or none, and the refusal names the place; a dry run writes nothing.
+/// A transaction is atomic, and its error gives the failing index. A dry run writes nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_and_dry_runs() {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -184,7 +184,7 @@ async fn transactions_and_dry_runs() {
     assert_eq!(slaves["slaves"][0]["reserved_resources"]["ads"]["cpus"], 3.0);
 }
 
-/// An answer that waits for the agent's disk holds no other one up.
+/// A call that waits for the agent's checkpoint does not delay other responses.
 #[tokio::test(flavor = "multi_thread")]
 async fn waits_for_agents() {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -230,7 +230,7 @@ async fn permissions_are_asked_for_each_call() {
     operation_id(&ops.one(single(reserve(id, 1.0))).await);
 }
 
-/// Far more calls than may be under way: each is answered once, and none is lost.
+/// Sends far more calls than may be in flight. Each gets exactly one response.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_under_way_is_bounded() {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -243,7 +243,7 @@ async fn what_is_under_way_is_bounded() {
         bulk.requests.send(ExecuteRequest { calls }).await.unwrap();
     }
     let outcomes = bulk.outcomes(5000).await;
-    // At most 4,096 orders of an agent wait for it; whoever is over that may come again.
+    // An agent can have at most 4,096 pending orders. Calls beyond that get 503 and may be retried.
     let accepted = outcomes.values().filter(|o| matches!(o, Outcome::Accepted(_))).count();
     for outcome in outcomes.into_values() {
         if let Outcome::Refused(no) = outcome {
@@ -260,7 +260,7 @@ async fn what_is_under_way_is_bounded() {
     assert_eq!(status.code(), Code::InvalidArgument, "{status}");
 }
 
-/// A client that has said all gets its answers and then the end.
+/// A client that closes its side gets all responses and then the end of the stream.
 #[tokio::test(flavor = "multi_thread")]
 async fn ends_with_its_client() {
     let cluster = Cluster::start(1, 1, &[]).await;

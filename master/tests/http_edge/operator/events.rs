@@ -1,4 +1,4 @@
-//! SUBSCRIBE of the operator API: the state, what changes it, and who hears of it.
+//! Tests the operator API's SUBSCRIBE: the initial state, events, cursors and authorization.
 
 use proto::mesos::v1::master::Event;
 use serde_json::{Value, json};
@@ -11,10 +11,10 @@ pub(crate) fn request(address: &str, query: &str) -> reqwest::RequestBuilder {
     client().post(format!("http://{address}/api/v1{query}")).json(&json!({"type": "SUBSCRIBE"}))
 }
 
-/// The next event of these kinds; others are passed over.
+/// Returns the next event of one of these kinds, skipping all others.
 pub(crate) async fn next(stream: &mut Stream, kinds: &[&str]) -> Value {
     loop {
-        let event = stream.event().await.expect("the stream goes on");
+        let event = stream.event().await.expect("the stream is open");
         let kind = event["type"].as_str().unwrap();
         assert!(event[kind.to_lowercase()].is_object() || kind == "HEARTBEAT", "{event}");
         if kinds.contains(&kind) {
@@ -46,7 +46,7 @@ async fn a_subscriber_hears_the_state_and_what_changes_it() {
     assert_eq!(added["agent_info"]["id"]["value"], second.id.as_str());
     assert_eq!((&added["active"], &added["agent_info"]["hostname"]), (&json!(true), &json!("a2")));
 
-    // Reservations are no events of Mesos.
+    // Mesos has no event for reservations, so the next event is FRAMEWORK_ADDED.
     assert_eq!(call(&leader, "", &reservation(&first, 1.0)).await.status, 202);
     let info = json!({"failover_timeout": 0});
     let mut framework = Stream::open(&leader, &scheduler::subscribe(&info)).await;
@@ -105,7 +105,7 @@ async fn it_goes_on_from_any_place() {
     let quota = &events[3]["quota_updated"];
     assert_eq!(quota["config"]["limits"]["cpus"]["value"], 4.0);
 
-    // From the beginning, and from behind each event: what is left comes once more, and the same.
+    // Resuming from the start, or after any event, replays exactly the remaining events.
     let places = events.iter().map(|event| event["place"].as_str().unwrap().to_owned());
     for (told, place) in std::iter::once(begin).chain(places).take(events.len()).enumerate() {
         let query = format!("{full}&after={place}");
@@ -157,7 +157,7 @@ async fn it_speaks_protobuf() {
     assert_eq!(events[1].r#type, Some(9), "a heartbeat");
 }
 
-/// A reader hears nothing of roles that are not for them to see.
+/// A subscriber receives no events about roles that it may not view.
 #[tokio::test(flavor = "multi_thread")]
 async fn rights_decide_what_is_heard() {
     let acls = r#"--acls={"view_roles": [
@@ -176,7 +176,7 @@ async fn rights_decide_what_is_heard() {
     assert!(!event.to_string().contains("secret"), "{event}");
 }
 
-/// One more than may listen, and the oldest has to go.
+/// A subscriber beyond the limit evicts the oldest one.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_oldest_subscriber_makes_room() {
     let flag = "--max-operator-event-stream-subscribers=2";

@@ -1,5 +1,5 @@
-//! EXPLAIN as operators call it: what each agent says to a reservation, a volume and a framework
-//! without offers, who may know what of it, and both encodings.
+//! Tests EXPLAIN for reservations, volumes and frameworks without offers, including authorization
+//! and both encodings.
 
 use prost::Message as _;
 use proto::mesos::v1::master::Response;
@@ -33,7 +33,7 @@ fn findings(answer: &Answer) -> Vec<Value> {
     answer["explain"]["findings"].as_array().cloned().unwrap_or_default()
 }
 
-/// What is explained is what the real call is answered.
+/// An explanation has the same message as the real call's error.
 #[tokio::test(flavor = "multi_thread")]
 async fn agents_say_what_the_real_call_would_hear() {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -64,7 +64,7 @@ async fn agents_say_what_the_real_call_would_hear() {
     let told = findings(&call(&leader, "", &explain(&create("v1", 100.0))).await);
     assert_eq!(told[0]["check"], Value::Null, "{told:?}");
 
-    // What is wrong with the request is no agent's matter.
+    // An invalid request gets 400 instead of per-agent findings.
     let nobody = json!({"value": "x"});
     let with = |key: &str| {
         let mut asked = reserve("ads", 1.0);
@@ -138,7 +138,8 @@ async fn a_framework_hears_why_it_gets_no_offer() {
     assert_eq!(call(&leader, "", &other).await.status, 400);
 }
 
-/// `ops` may reserve for `ads` and sees every role, `denied` may reserve nothing and sees `web`.
+/// `ops` may reserve for `ads` and view every role. `denied` may reserve nothing and view only
+/// `web`.
 #[tokio::test(flavor = "multi_thread")]
 async fn explanations_are_for_who_may_know() {
     let (_cluster, leader, _agent) = guarded().await;
@@ -148,7 +149,7 @@ async fn explanations_are_for_who_may_know() {
     };
     let told = findings(&ask("ops", &reserve("ads", 100.0)).await);
     assert_eq!(told[0]["check"], "RESOURCES", "{told:?}");
-    // Who may not do it learns that, and nothing of what there is.
+    // An unauthorized caller gets a PERMISSION finding and no information about resources.
     let mut own = reserve("ads", 100.0);
     own["operations"][0]["reserve"]["resources"][0]["reservations"][0]["principal"] =
         json!("denied");

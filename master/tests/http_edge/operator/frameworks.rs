@@ -1,4 +1,4 @@
-//! What readers see of frameworks and their tasks, and how an operator ends one.
+//! Tests how frameworks and tasks appear in reads and metrics, and operator TEARDOWN.
 
 use serde_json::{Value, json};
 
@@ -32,7 +32,7 @@ impl Scene {
         ask(&self.leader, &self.id, &stream_id, call).await
     }
 
-    /// Uses the first offer for a task, and wants no other.
+    /// Suppresses further offers and launches a task on the first one.
     async fn launch(&mut self) {
         let offer = loop {
             let event = self.stream.event().await.expect("an offer");
@@ -140,7 +140,7 @@ async fn the_v1_api_and_metrics_say_the_same() {
     ] {
         assert_eq!(metrics[name], value, "{name}");
     }
-    // What the leader counts is published a moment later.
+    // The leader publishes its counters asynchronously.
     until("the call is counted", async || {
         let metrics = json(leader, "/metrics/snapshot").await.unwrap();
         metrics["master/messages_suppress_offers"] == 1.0

@@ -1,4 +1,4 @@
-//! Answers that are made in pieces, because there is so much to tell.
+//! Tests responses that are large enough to be streamed in chunks.
 
 use prost::Message as _;
 use proto::mesos::v1::master::Response;
@@ -10,11 +10,11 @@ use tokio::task::JoinSet;
 use crate::support::calls::{call, reservation};
 use crate::support::{Agent, Cluster, client, json};
 
-/// More than one piece holds.
+/// Enough agents to need more than one chunk.
 const AGENTS: usize = 600;
 const SLOW: usize = 20;
 
-/// S04: readers that take their time hold neither calls nor other readers up.
+/// S04: slow readers block neither writes nor other readers.
 #[tokio::test(flavor = "multi_thread")]
 async fn s04_slow_readers_of_a_large_state_hold_nobody_up() {
     let cluster = Cluster::start(1, 1, &[]).await;
@@ -60,6 +60,6 @@ async fn s04_slow_readers_of_a_large_state_hold_nobody_up() {
     let told = Response::decode(answer).unwrap().get_state.unwrap().get_agents.unwrap();
     assert_eq!(told.agents.len(), AGENTS);
     let total = told.agents.iter().map(|agent| agent.total_resources.len()).sum::<usize>();
-    // Two kinds each, and one of them has a reserved part now.
+    // Each agent has two resources, and one agent also has a reservation.
     assert_eq!(total, 2 * AGENTS + 1);
 }

@@ -1,4 +1,4 @@
-//! Times to live and purges as operators call for them.
+//! Tests reservation TTLs and the validation of purge requests.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,4 @@
-//! Maintenance of machines as operators and frameworks meet it: the schedule, machines that go
-//! down and come up, and inverse offers.
+//! Tests maintenance: the schedule, taking machines down and up, and inverse offers.
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -47,7 +46,7 @@ async fn machines_go_down_and_come_up() {
     let status = json(&leader, "/maintenance/status").await.unwrap();
     assert_eq!(status["draining_machines"][0]["id"], machines[0], "{status}");
 
-    // Only what is scheduled goes down, and only what is down comes up.
+    // Only a scheduled machine can go down, and only a down machine can come up.
     assert_eq!(post(&leader, "/machine/down", &json!([{"hostname": "web1"}])).await.status, 400);
     assert_eq!(post(&leader, "/machine/down", &json!([])).await.status, 400);
     assert_eq!(post(&leader, "/machine/up", &machines).await.status, 400);
@@ -56,8 +55,8 @@ async fn machines_go_down_and_come_up() {
     let asked = call(&leader, "", &json!({"type": "GET_MAINTENANCE_STATUS"})).await.json();
     assert_eq!(asked["get_maintenance_status"]["status"]["down_machines"], machines);
     let slaves = json(&leader, "/slaves").await.unwrap();
-    assert_eq!(slaves["slaves"], json!([]), "the agent is out at once");
-    // What it has reserved stays on record; it may not come back, and is told to try later.
+    assert_eq!(slaves["slaves"], json!([]), "the agent is removed at once");
+    // The agent is unregistered, but its reservations stay in the state.
     let agents = json(&leader, "/api/v1/agents").await.unwrap();
     assert_eq!(agents[0]["presence"], "UNREGISTERED", "{agents}");
     assert!(agents[0]["total"].to_string().contains("ads"), "{agents}");

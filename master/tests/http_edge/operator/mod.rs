@@ -1,4 +1,12 @@
-//! Operator.
+//! Tests of the operator API.
+//!
+//! - `reads.rs`, `large_responses.rs`, `events.rs`: reading the state and following its changes
+//! - `safe_writes.rs`, `bulk.rs`: keys, versions, dry runs, transactions and the gRPC stream
+//! - `agents.rs`, `frameworks.rs`, `maintenance.rs`: managing agents, frameworks and machines
+//! - `rules.rs`: quota and weights
+//! - `leases.rs`, `safeguards.rs`: TTLs, purges, volume protection and the trash
+//! - `explain.rs`: EXPLAIN
+//! - `process.rs`: the master's log and log level
 
 mod agents;
 mod bulk;

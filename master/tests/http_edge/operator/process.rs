@@ -1,4 +1,4 @@
-//! What a master tells of its own process: its log, and how much it logs.
+//! Tests the endpoints for a master's own log file and log level.
 
 use serde_json::json;
 
@@ -69,7 +69,7 @@ async fn the_log_is_read_and_nothing_else() {
     assert_eq!(get(&leader, "/files/read").await.unwrap().0, 400);
 }
 
-/// Endpoints that only read are nobody's here: the lists decide what nobody may.
+/// The read-only endpoints are unauthenticated here, so the ACLs apply to an anonymous caller.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_is_for_whom_the_lists_name() {
     let log = concat!("--external-log-file=", env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");

@@ -1,4 +1,4 @@
-//! What is reserved, for whom, under which names, and the numbers about it.
+//! Tests reads of roles, reservations, volumes and metrics.
 
 use serde_json::{Value, json};
 
@@ -103,7 +103,7 @@ async fn u04_metrics_agree_with_the_state() {
     }
     let snapshot = json(&leader, "/metrics/snapshot").await.unwrap();
     assert_eq!(snapshot["master/gpus_total"], 2.0);
-    // What the leader counts is published a moment later.
+    // The leader publishes its counters asynchronously.
     until("both operations are counted", async || {
         let snapshot = json(&leader, "/metrics/snapshot").await.unwrap();
         snapshot["master/operations/finished"] == 2.0
@@ -130,7 +130,7 @@ async fn the_cluster_at_a_glance() {
     }
 }
 
-/// Lists come as a whole or a page at a time, and as far as their fields and labels are wanted.
+/// Lists can be paged, and filtered by field and label.
 #[tokio::test(flavor = "multi_thread")]
 async fn lists_are_selected_and_paged() {
     let (_cluster, leader, agent) = cluster().await;

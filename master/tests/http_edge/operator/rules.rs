@@ -1,5 +1,4 @@
-//! Quota and weights as operators' clients see them: both forms of the calls, their codes, who
-//! may make them, and who sees what of them.
+//! Tests quota and weights: the v1 and legacy calls, their status codes, and authorization.
 
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
@@ -7,7 +6,7 @@ use serde_json::{Value, json};
 use crate::support::calls::{Answer, call, send};
 use crate::support::{Agent, Cluster, client, json};
 
-/// `ops` may change what is of `ads`, `viewer` may see it.
+/// `ops` may change the quota and weight of `ads`, and `viewer` may view them.
 const ACLS: &str = r#"{
     "update_quotas": [
         {"principals": {"values": ["ops"]}, "roles": {"values": ["ads"]}},
@@ -67,8 +66,8 @@ async fn quota_in_both_forms() {
         assert_eq!(metrics[format!("{prefix}/{name}")], value, "{name}");
     }
 
-    // The old form: the guarantee is the limit, only where there is none, and 409 is its answer
-    // when there is not enough.
+    // In the legacy form the guarantee is also the limit, the role must have no quota yet, and
+    // insufficient capacity returns 409.
     let set = |role: &str, amount: f64| {
         let body = json!({"role": role, "guarantee": [scalar(amount)]});
         request(&leader, Method::POST, "/quota").body(body.to_string())
@@ -89,7 +88,7 @@ async fn quota_in_both_forms() {
     assert_eq!(call(&leader, "", &remove).await.status, 400);
     assert_eq!(send(request(&leader, Method::PUT, "/quota")).await.status, 405);
 
-    // An empty quota is none.
+    // An empty config removes the quota.
     assert_eq!(call(&leader, "", &update("ads", &json!({}), &json!({}))).await.status, 200);
     assert_eq!(quotas(&leader).await, json!({}));
     drop(agent);
@@ -119,7 +118,7 @@ async fn bad_quotas_are_refused_in_order() {
     }
     assert_eq!(quotas(&leader).await, json!({}));
 
-    // By force it does not count what is there; a dry run says it and does nothing.
+    // `force` skips the capacity check. A dry run reports the outcome and changes nothing.
     let mut forced = update("ads", &cpus(5.5), &json!({"mem": {"value": 0}}));
     forced["update_quota"]["force"] = json!(true);
     let dry = call(&leader, "?dry_run=true", &forced).await.json();
@@ -146,7 +145,7 @@ async fn keys_of_rules() {
     };
     assert_eq!(keyed("k1", &weights(2.0)).await.status, 200);
     assert_eq!(call(&leader, "", &weights(3.0)).await.status, 200);
-    // The repeat is answered, and does not set it back.
+    // The retry succeeds without restoring the old weight.
     assert_eq!(keyed("k1", &weights(2.0)).await.status, 200);
     assert_eq!(json(&leader, "/weights").await.unwrap(), json!([{"role": "ads", "weight": 3.0}]));
     assert_eq!(keyed("k1", &weights(4.0)).await.status, 422);

@@ -1,4 +1,4 @@
-//! Keys, versions, dry runs and transactions: how a client changes things safely.
+//! Tests idempotency keys, `If-Match` versions, dry runs and transactions.
 
 use serde_json::{Value, json};
 
@@ -41,14 +41,15 @@ async fn a_repeat_under_a_key_gets_the_same_answer_and_does_nothing() {
     assert_eq!(reserved(&leader).await, 1.0);
     let other = keyed("k", 2.0).await;
     assert_eq!(other.status, 422, "{}", other.text);
-    // A refusal by the state is an outcome too, and stays one when there would be room.
+    // A rejection by the state machine is stored under the key, and is returned even once the
+    // resources are free.
     assert_eq!(keyed("much", 8.0).await.status, 409);
     let free = json!({"type": "UNRESERVE_RESOURCES", "unreserve_resources":
         {"agent_id": {"value": agent.id.as_str()}, "resources": [reserved_cpus("ads", 1.0)]}});
     assert_eq!(call(&leader, "", &free).await.status, 202);
     assert_eq!(keyed("much", 8.0).await.status, 409);
     assert_eq!(keyed("more", 8.0).await.status, 202);
-    // Bad form is no outcome: the key is still free.
+    // A validation error is not stored under the key.
     assert_eq!(keyed("form", -1.0).await.status, 400);
     let long = "k".repeat(129);
     let answer = with(&leader, &[("Idempotency-Key", &long)], "/api/v1", &free).await;
@@ -138,7 +139,7 @@ async fn a_transaction_is_carried_out_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_cannot_be_whole_leaves_nothing() {
     let (_cluster, leader, agent) = cluster().await;
-    // An agent is welcomed a moment before reads show it as active.
+    // Registration completes slightly before reads show the agent as active.
     let before = until_some("an active agent", async || {
         json(&leader, "/slaves").await.filter(|slaves| slaves["slaves"][0]["active"] == true)
     })

@@ -1,5 +1,5 @@
-//! SAFEGUARD_VOLUMES as operators call it: volumes that nobody destroys, and volumes that are
-//! destroyed later.
+//! Tests SAFEGUARD_VOLUMES: protecting volumes from DESTROY, and deferred destruction through the
+//! trash.
 
 use serde_json::{Value, json};
 
@@ -36,14 +36,14 @@ impl Volumes {
     }
 }
 
-/// Waits for such an event.
+/// Waits for an event that matches the predicate.
 async fn hear(stream: &mut Stream, is_it: impl Fn(&Value) -> bool) {
     while !is_it(&stream.event().await.expect("an event")) {}
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn volumes_are_protected_and_thrown_away() {
-    // A volume alone is worth an offer.
+    // Lower the minimum so that a volume alone is offered.
     let flags = ["--allocation-interval=20ms", "--min-allocatable-resources=cpus:0.01|disk:1"];
     let cluster = Cluster::start(1, 1, &flags).await;
     let leader = cluster.leader().await;
@@ -68,7 +68,7 @@ async fn volumes_are_protected_and_thrown_away() {
     }
     assert_eq!(volumes.ask("UNPROTECT", None).await.status, 200);
 
-    // What is in the trash is offered to nobody, and offered again when it is restored.
+    // A trashed volume is not offered until it is restored.
     let mut stream = Stream::open(&volumes.leader, &subscribe(&json!({}))).await;
     let framework_id = stream.subscribed().await;
     let has_volume = |event: &Value| event.to_string().contains("\"v1\"");
@@ -85,7 +85,7 @@ async fn volumes_are_protected_and_thrown_away() {
     assert_eq!(volumes.listed().await[0]["restorable_for"], Value::Null);
     hear(&mut stream, has_volume).await;
 
-    // Its time is over: the agent destroys it, and the disk is reserved as before.
+    // After the grace period, the volume is destroyed.
     assert_eq!(volumes.ask("TRASH", Some(1)).await.status, 200);
     until("it is destroyed", async || volumes.listed().await.is_empty()).await;
     for change in ["PROTECT", "UNPROTECT", "TRASH", "RESTORE", "TRASH"] {

@@ -1,4 +1,5 @@
-//! ACCEPT: what the edge refuses of it, and what goes through, as the framework hears it.
+//! Tests the validation and authorization of ACCEPT, through the status updates that a framework
+//! receives.
 
 use serde_json::{Value, json};
 
@@ -6,7 +7,7 @@ use crate::scheduler::{Stream, ask, subscribe};
 use crate::support::calls::{reserved_cpus, static_disk, volume};
 use crate::support::{Agent, Cluster};
 
-/// A framework with its stream, of the principal `ops` in the role `ads`.
+/// A subscribed framework with the principal `ops` and the role `ads`.
 struct Framework {
     leader: String,
     id: String,
@@ -25,10 +26,10 @@ impl Framework {
         Self { leader: leader.to_owned(), id, stream_id, stream }
     }
 
-    /// The next event of a kind; others are passed over.
+    /// Returns the next event of this kind, skipping all others.
     async fn event(&mut self, kind: &str) -> Value {
         loop {
-            let event = self.stream.event().await.expect("the stream goes on");
+            let event = self.stream.event().await.expect("the stream is open");
             if event["type"] == kind {
                 return event;
             }
@@ -46,7 +47,7 @@ impl Framework {
         ask(&self.leader, &self.id, &self.stream_id, call).await.status
     }
 
-    /// State and message of an operation.
+    /// Returns the state and message of the next operation update, which must be for `id`.
     async fn operation(&mut self, id: &str) -> (String, String) {
         let event = self.event("UPDATE_OPERATION_STATUS").await;
         let status = &event["update_operation_status"]["status"];
@@ -55,7 +56,7 @@ impl Framework {
         (text("state"), text("message"))
     }
 
-    /// State, reason and message of a task.
+    /// Returns the state, reason and message of the next task update, which must be for `id`.
     async fn task(&mut self, id: &str) -> (String, String, String) {
         let event = self.event("UPDATE").await;
         let status = &event["update"]["status"];
@@ -103,7 +104,11 @@ async fn operations_are_judged_one_by_one() {
     let mut framework = Framework::subscribe(&leader).await;
     let offer = framework.offer().await;
     let nameless = json!({"type": "RESERVE", "id": {"value": "a/b"}, "reserve": {"resources": []}});
-    assert_eq!(framework.accept(&offer, &json!([nameless])).await, 400, "its id is no id");
+    assert_eq!(
+        framework.accept(&offer, &json!([nameless])).await,
+        400,
+        "the operation id is invalid"
+    );
 
     let mut other = reserved_cpus("ads", 1.0);
     other["reservations"][0]["principal"] = json!("somebody");
@@ -145,7 +150,7 @@ async fn operations_are_judged_one_by_one() {
         ("strange", "OPERATION_ERROR", "not the principal 'ops'"),
         ("disk", "OPERATION_ERROR", "not supported"),
         ("create", "OPERATION_FINISHED", ""),
-        // Whoever made it in the same call is who made it.
+        // Authorization sees the creator of a volume that was created earlier in the same call.
         ("destroy", "OPERATION_FINISHED", ""),
     ] {
         let status = &known[id];

@@ -1,19 +1,19 @@
-//! Frameworks of each kind, from offer to offer: what they are given is in the form that their
-//! capabilities name, and goes back in the same.
+//! Checks that offers use the resource format that a framework's capabilities select, and that
+//! calls are accepted in the same format.
 
 use serde_json::{Value, json};
 
 use crate::scheduler::{Stream, ask, subscribe};
 use crate::support::{Agent, Cluster, json, until};
 
-/// How a framework speaks of resources.
+/// The resource format that a framework uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Dialect {
-    /// `role` and `reservation`, as before there were stacks.
+    /// The pre-refinement fields `role` and `reservation`.
     Old,
-    /// `reservations`.
+    /// The `reservations` stack.
     Stacks,
-    /// The same, with the role that the resources are allocated to.
+    /// The `reservations` stack and `allocation_info`.
     Allocated,
 }
 
@@ -50,7 +50,7 @@ impl Dialect {
         disk
     }
 
-    /// Checks the form of an offer of unreserved and of reserved resources.
+    /// Checks that an offer and its resources use this format.
     fn check(self, offer: &Value) {
         for key in ["id", "framework_id", "agent_id"] {
             assert!(offer[key]["value"].is_string(), "{key}: {offer}");
@@ -81,7 +81,7 @@ impl Dialect {
     }
 }
 
-/// The offered volume, if there is one.
+/// Returns the offered volume, if there is one.
 fn volume(offer: &Value) -> Option<&Value> {
     offer["resources"].as_array().unwrap().iter().find(|resource| resource["disk"].is_object())
 }
@@ -99,7 +99,7 @@ impl Framework<'_> {
         assert_eq!(answer.status, 202, "{call}: {}", answer.text);
     }
 
-    /// The next offer that is wanted; others go back.
+    /// Returns the next offer that matches the predicate, and releases all others.
     async fn offer(&mut self, is_wanted: impl Fn(&Value) -> bool) -> Value {
         loop {
             let event = self.stream.event().await.expect("an offer");
@@ -118,7 +118,7 @@ impl Framework<'_> {
     }
 }
 
-/// Each operation of a call finds what the one before it made.
+/// Also checks that each operation of an ACCEPT sees the result of the previous one.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_dialect_is_answered_in_itself() {
     let cluster = Cluster::start(1, 1, &["--allocation-interval=20ms"]).await;
@@ -148,7 +148,7 @@ async fn each_dialect_is_answered_in_itself() {
         dialect.check(&offer);
         let tasks = json(&leader, &format!("/tasks?task_id={name}")).await.unwrap();
         assert_eq!(tasks["tasks"][0]["state"], "TASK_STAGING", "{dialect:?}");
-        // Back as it was offered.
+        // Send the volume back exactly as it was offered.
         let volume = volume(&offer).unwrap();
         let mut disk = volume.clone();
         disk.as_object_mut().unwrap().remove("disk");

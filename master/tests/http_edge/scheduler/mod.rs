@@ -1,5 +1,8 @@
-//! The scheduler API: the checks of each call in their order, streams, and what refuses a
-//! framework.
+//! Tests of the scheduler API. This file covers call validation, streams and rejected
+//! subscriptions.
+//!
+//! - `accept.rs`: validation and authorization of ACCEPT
+//! - `capabilities.rs`: resource formats for each set of capabilities
 
 mod accept;
 mod capabilities;
@@ -11,7 +14,7 @@ use crate::support::{Cluster, client, until_some};
 
 const JSON: &str = "application/json";
 
-/// A framework's stream, record by record.
+/// A RecordIO event stream.
 pub(crate) struct Stream {
     status: u16,
     pub(crate) stream_id: Option<String>,
@@ -21,7 +24,7 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// Sends a SUBSCRIBE and takes what comes back as a stream.
+    /// Sends a SUBSCRIBE and returns the response as a stream.
     pub(crate) async fn open(address: &str, body: &Value) -> Self {
         Self::of(request(address).json(body)).await
     }
@@ -41,7 +44,7 @@ impl Stream {
         }
     }
 
-    /// The next event; none at the end of the stream.
+    /// Returns the next event, or `None` at the end of the stream.
     pub(crate) async fn event(&mut self) -> Option<Value> {
         loop {
             if let Some((length, rest)) = self.unread.split_once('\n') {
@@ -57,7 +60,7 @@ impl Stream {
         }
     }
 
-    /// The framework's id, from its first two events.
+    /// Reads the initial SUBSCRIBED and HEARTBEAT events, and returns the framework id.
     pub(crate) async fn subscribed(&mut self) -> String {
         let subscribed = self.event().await.expect("an event");
         assert_eq!(subscribed["type"], "SUBSCRIBED", "{subscribed}");
@@ -71,7 +74,8 @@ pub(crate) fn request(address: &str) -> reqwest::RequestBuilder {
     client().post(format!("http://{address}/api/v1/scheduler"))
 }
 
-/// SUBSCRIBE of a framework in the role `ads`, with `more` laid over its info.
+/// Builds a SUBSCRIBE for the role `ads`. The fields of `more` override those of the
+/// `FrameworkInfo`.
 pub(crate) fn subscribe(more: &Value) -> Value {
     let mut info = json!({"user": "u", "name": "n", "roles": ["ads"],
         "capabilities": [{"type": "MULTI_ROLE"}], "failover_timeout": 3600});
@@ -85,7 +89,7 @@ pub(crate) fn subscribe(more: &Value) -> Value {
     call
 }
 
-/// A call of a framework on its stream.
+/// Sends a scheduler call with a framework id and stream id.
 pub(crate) async fn ask(address: &str, framework: &str, stream: &str, mut call: Value) -> Answer {
     call["framework_id"] = json!({"value": framework});
     send(request(address).header("Mesos-Stream-Id", stream).json(&call)).await
@@ -192,7 +196,7 @@ async fn a_stream_and_the_calls_on_it() {
     let unnameable = json!({"type": "KILL", "kill": {"task_id": {"value": "a/b"}}});
     assert_eq!(ask(&leader, &id, &stream_id, unnameable).await.status, 400);
 
-    // A second subscription takes over: the first stream hears it, and ends.
+    // A second subscription takes over. The first stream gets an ERROR and ends.
     let again = subscribe(&json!({"id": {"value": id}}));
     let mut second = Stream::open(&leader, &again).await;
     assert_eq!(second.subscribed().await, id);
@@ -203,7 +207,7 @@ async fn a_stream_and_the_calls_on_it() {
     let stream_id = second.stream_id.clone().unwrap();
     assert_eq!(ask(&leader, &id, &stream_id, revive()).await.status, 202);
 
-    // A client that goes away is missed.
+    // The master notices when the client disconnects.
     drop(second);
     until_some("the framework is away", async || {
         let answer = ask(&leader, &id, &stream_id, revive()).await;

@@ -1,5 +1,5 @@
-//! Access control lists at run time: who may replace them, and that they hold on every master, for
-//! every call, and after a restart.
+//! Tests replacing ACLs at runtime: who may do it, and that new ACLs apply on every master and to
+//! open event streams.
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -89,7 +89,7 @@ async fn lists_are_replaced_by_whom_they_name_and_hold_at_once() {
     assert_eq!((&shown["source"], &shown["acls"]), (&json!("cluster"), &others));
 
     assert_eq!(put("other", "", &Value::Null).await.status, 200);
-    assert_eq!((reserve("ops").await, reserve("other").await), (202, 403), "those of the flags");
+    assert_eq!((reserve("ops").await, reserve("other").await), (202, 403), "back to --acls");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,7 +102,7 @@ async fn lists_hold_on_every_master() {
     let answer = ask(&leader, Method::PUT, "/api/v1/acls", "ops", &closed).await;
     assert_eq!(answer.status, 200, "{}", answer.text);
     for address in &cluster.addresses {
-        until("the lists hold here", async || {
+        until("the ACLs apply on this master", async || {
             let flags = client().get(format!("http://{address}/flags"));
             send(flags).await.status == 403
         })
@@ -110,7 +110,7 @@ async fn lists_hold_on_every_master() {
     }
 }
 
-/// Streams that are open, and texts that were printed for others, follow each change of the lists.
+/// ACL changes apply to open streams, and to cached events that were encoded for other subscribers.
 #[tokio::test(flavor = "multi_thread")]
 async fn events_are_told_by_the_lists_of_the_moment() {
     let guarded = Guarded::new();
@@ -122,7 +122,7 @@ async fn events_are_told_by_the_lists_of_the_moment() {
         let query = format!("?holdfast_events=true&after={after}");
         Stream::of(events::request(&leader, &query).basic_auth(by, Some(by))).await
     };
-    // Lets only this one see the role `ads`; then reserves for it, and for `web`.
+    // Lets only `name` view the role `ads`, then reserves for `ads` and `web`.
     let show_to = async |name: &str| {
         let lists = json!({
             "view_roles": [{"principals": {"values": [name]}, "roles": {"type": "ANY"}},

@@ -1,4 +1,5 @@
-//! The trail of requests: allowed, refused and dry ones, in order, and whole.
+//! Checks that the audit log records accepted, rejected and dry-run requests completely and in
+//! order.
 
 use serde_json::{Value, json};
 
@@ -60,7 +61,7 @@ async fn every_request_is_on_record_with_what_came_of_it() {
     assert_eq!(whole[0]["sha256"].as_str().unwrap().len(), 64);
 }
 
-/// Whoever keeps the trail elsewhere goes on after the last entry.
+/// An exporter can page through the log by resuming after the last index.
 #[tokio::test(flavor = "multi_thread")]
 async fn trail_is_read_in_parts() {
     let (_cluster, leader, agent) = guarded_with(&["--audit-trail-mb=8"]).await;
@@ -85,7 +86,7 @@ async fn trail_is_read_in_parts() {
     assert_eq!(last.as_array().unwrap()[..], parts[parts.len() - 2..]);
 }
 
-/// The newest entry of this kind, once there is one.
+/// Waits for an audit entry with this call and outcome, and returns the newest.
 pub(crate) async fn noted(leader: &str, call: &str, outcome: &str) -> Value {
     until_some(call, async || {
         let trail = json(leader, "/api/v1/audit").await?;
@@ -150,5 +151,5 @@ async fn a_command_has_one_name_and_its_agent_however_it_ends() {
     let calls: Vec<_> = refused.map(|entry| entry["call"].clone()).collect();
     assert_eq!(calls, ["MARK_GONE", "DEACTIVATE"], "each once, and no read");
     let detail = noted(&leader, "MARK_GONE", "refused").await["detail"].to_string();
-    assert!(detail.contains("gone c-S9: rejected"), "what was asked, and why not: {detail}");
+    assert!(detail.contains("gone c-S9: rejected"), "lacks the request or the reason: {detail}");
 }

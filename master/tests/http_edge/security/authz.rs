@@ -1,4 +1,5 @@
-//! Who may do what: every mutating call by every way, the stored creator, and reads.
+//! Tests authorization of mutating calls on every endpoint, of DESTROY by the stored creator, and
+//! of reads.
 
 use reqwest::RequestBuilder;
 use serde_json::{Value, json};
@@ -6,7 +7,8 @@ use serde_json::{Value, json};
 use crate::support::calls::{Answer, form_body, reserved_cpus, send, static_disk, volume};
 use crate::support::{Agent, Cluster, client, get, json};
 
-/// `ops` may do everything for `ads`, `other` everything for `web`, nobody else anything.
+/// `ops` may do everything for `ads`, and `other` everything for `web`. Other clients may change
+/// nothing.
 const ACLS: &str = r#"{
     "register_agents": [{"principals": {"values": ["agent"]}, "agents": {"type": "ANY"}}],
     "reserve_resources": [
@@ -40,12 +42,12 @@ const ACLS: &str = r#"{
         {"principals": {"type": "ANY"}, "flags": {"type": "NONE"}}],
     "get_endpoints": [{"principals": {"type": "ANY"}, "paths": {"type": "NONE"}}]}"#;
 
-/// A cluster whose mutating calls ask for credentials; reads are nobody's.
+/// Starts a cluster that authenticates mutating calls. Reads are anonymous.
 pub(crate) async fn guarded() -> (Cluster, String, Agent) {
     guarded_with(&[]).await
 }
 
-/// The same with further flags.
+/// Like `secured_cluster`, with extra flags.
 pub(crate) async fn guarded_with(more: &[&str]) -> (Cluster, String, Agent) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("credentials");
@@ -62,9 +64,9 @@ pub(crate) async fn guarded_with(more: &[&str]) -> (Cluster, String, Agent) {
     (cluster, leader, agent)
 }
 
-/// As in Mesos, an agent with static reservations needs the permission for each of their roles,
-/// and for `*` when some of its resources are unreserved: `ops` has the one for `ads` alone.
-/// Nothing of a refused registration is on record.
+/// As in Mesos, an agent with static reservations needs the reserve permission for each of their
+/// roles, and for `*` if it also has unreserved resources. `ops` has it only for `ads`. A rejected
+/// registration leaves no state.
 #[tokio::test(flavor = "multi_thread")]
 async fn agents_need_permissions_to_register() {
     let (_cluster, leader, _agent) = guarded().await;
@@ -85,7 +87,7 @@ async fn agents_need_permissions_to_register() {
     assert_eq!(agents.as_array().unwrap().len(), 3);
 }
 
-/// One operation as `Offer.Operation`.
+/// Builds an `Offer.Operation` of this kind.
 fn operation(kind: &str) -> Value {
     match kind {
         "RESERVE" => {
@@ -104,8 +106,8 @@ fn operation(kind: &str) -> Value {
     }
 }
 
-/// The same by every way in: `/api/v1`, the unversioned endpoint, a transaction, a dry run, and
-/// under a key.
+/// Builds every request that can carry `operation`: `/api/v1`, the unversioned endpoint, a
+/// transaction, dry runs, and a call with an idempotency key.
 pub(crate) fn ways(
     leader: &str,
     agent_id: &str,
@@ -139,7 +141,7 @@ pub(crate) fn ways(
         let body = form_body(&[("slaveId", agent_id), (field, list.as_str())]);
         ways.push(("endpoint", post(&format!("/{path}")).body(body)));
     }
-    // Once the agent has confirmed it no further entry comes.
+    // Wait for the checkpoint, so that no log entry follows the response.
     ways.push(("v1", post("/api/v1?wait=checkpointed").json(&v1)));
     ways
 }
@@ -161,7 +163,7 @@ async fn z01_every_operation_is_checked_by_every_way_and_denial_leaves_no_trace(
         let operation = operation(kind);
         let before = state(&leader, &agent).await;
         for principal in ["denied", "other"] {
-            // The caller must be named by what it reserves or creates: that is a rule of form.
+            // Validation requires RESERVE and CREATE to carry the caller's principal.
             let theirs = operation.to_string().replace("\"ops\"", &format!("\"{principal}\""));
             let mine: Value = match kind {
                 "RESERVE" | "CREATE" => serde_json::from_str(&theirs).unwrap(),
@@ -196,13 +198,13 @@ async fn a_creator_is_who_created_it_not_whom_the_request_names() {
     let claimed: Value = serde_json::from_str(&claimed).unwrap();
     let denied = by("other", &claimed).await;
     assert_eq!(denied.status, 403, "{}", denied.text);
-    assert!(!denied.text.contains("ops"), "a creator is not for everybody: {}", denied.text);
-    assert_eq!(by("ops", &claimed).await.status, 202, "a claim harms nobody who may");
+    assert!(!denied.text.contains("ops"), "the error leaks the creator: {}", denied.text);
+    assert_eq!(by("ops", &claimed).await.status, 202, "the stored creator decides");
     let gone = by("other", &claimed).await;
-    assert_eq!(gone.status, 400, "what is not there is not found: {}", gone.text);
+    assert_eq!(gone.status, 400, "the volume must not be found: {}", gone.text);
 }
 
-/// The place of the operation that is not permitted stands in the answer.
+/// The error gives the index of the forbidden operation.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_forbidden_operation_forbids_its_transaction() {
     let (_cluster, leader, agent) = guarded().await;
@@ -236,7 +238,7 @@ async fn z03_secrets_of_unseen_roles_leak_nowhere() {
     let operation_id = accepted.header("holdfast-operation-id").unwrap().to_owned();
     let hidden = |what: &str, text: &str| {
         for word in ["topsecret", "\"ads\"", "(ads)"] {
-            assert!(!text.contains(word), "{what} tells {word}: {text}");
+            assert!(!text.contains(word), "{what} leaks {word}: {text}");
         }
     };
     for path in [
@@ -267,12 +269,12 @@ async fn z03_secrets_of_unseen_roles_leak_nowhere() {
         let is_secret = ["GET_AGENTS", "GET_STATE", "GET_ROLES"].contains(&kind);
         assert!(!is_secret || whole.text.contains("\"ads\""), "{kind}: {}", whole.text);
     }
-    // Somebody may see one role and not the other; sums stay whole.
+    // Totals still include the resources of hidden roles.
     let slaves = json(&leader, "/slaves").await.unwrap();
     assert_eq!(slaves["slaves"][0]["resources"]["disk"], 2000.0);
 }
 
-/// Refusals tell nothing of it either.
+/// Posts an operator call as `principal`.
 async fn refused(leader: &str, principal: &'static str, body: &Value) -> Answer {
     let request = client().post(format!("http://{leader}/api/v1")).json(body);
     send(request.basic_auth(principal, Some(principal))).await
@@ -292,6 +294,6 @@ async fn flags_and_metrics_are_for_whom_the_lists_name() {
     assert_eq!(refused(&leader, "denied", &flags).await.status, 403);
     let shown = refused(&leader, "ops", &flags).await;
     assert!(shown.text.contains("register_agents"), "{}", shown.text);
-    // Mesos does not guard this one.
+    // Mesos does not authorize GET_METRICS.
     assert_eq!(refused(&leader, "denied", &json!({"type": "GET_METRICS"})).await.status, 200);
 }

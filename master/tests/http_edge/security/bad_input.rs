@@ -1,5 +1,5 @@
-//! What no client should send: it is refused with its place, leaves no entry in the log, and
-//! ends nothing.
+//! Checks that invalid input is rejected with its location, adds no log entry and does not crash
+//! the master.
 
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ async fn cluster() -> (Cluster, String, Agent) {
     (cluster, leader, agent)
 }
 
-/// Reservations of which one is wrong.
+/// Returns reservations that are each invalid in one way.
 fn wrong_reservations() -> Vec<Value> {
     let of = |role: &str, value: Value| {
         let mut wrong = reserved_cpus(role, 1.0);
@@ -49,7 +49,7 @@ fn wrong_reservations() -> Vec<Value> {
     wrong
 }
 
-/// Volumes of which one is wrong.
+/// Returns volumes that are each invalid in one way.
 fn wrong_volumes() -> Vec<Value> {
     let long = "v".repeat(300);
     let ids = ["", "a/b", "..", ".", "a\u{0}", &long].map(|id| volume("ads", id, 1.0));
@@ -85,7 +85,8 @@ async fn bad_elements_are_named_by_their_place_and_leave_no_entry() {
             let answer = send(request).await;
             assert_eq!(answer.status, 400, "{wrong}: {}", answer.text);
             let report = answer.json();
-            // What is no number is no JSON of a call either; everything else has its place.
+            // NaN and Infinity already fail JSON decoding. All other errors carry the element's
+            // index.
             let is_call = !wrong["scalar"]["value"].is_string();
             assert!(!is_call || report["index"] == 1, "{wrong}: {report}");
             let message = report["message"].as_str().unwrap();

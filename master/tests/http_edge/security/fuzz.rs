@@ -1,5 +1,5 @@
-//! Whatever is sent is answered: no panic, and no 5xx but what says "later" (503, 504) or "there is
-//! no such call" (501). `FUZZ_CASES` sets how many requests are tried.
+//! Fuzzes the HTTP API. Every request must get a response, with no panic and no 5xx other than 501,
+//! 503 or 504. `FUZZ_CASES` sets the number of requests.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -17,7 +17,7 @@ const PROTOBUF: &str = "application/x-protobuf";
 const FORM: &str = "application/x-www-form-urlencoded";
 const FORMS: [&str; 4] = ["/reserve", "/unreserve", "/create-volumes", "/destroy-volumes"];
 
-/// A request to be sent.
+/// A generated request.
 #[derive(Debug, Clone)]
 struct Ask {
     method: Method,
@@ -26,7 +26,7 @@ struct Ask {
     body: Vec<u8>,
 }
 
-/// Calls that are right.
+/// Returns well-formed operator calls to mutate.
 fn operator_calls(agent_id: &str) -> Vec<Value> {
     let cpus = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1.5},
         "reservations": [{"type": "DYNAMIC", "role": "ads", "principal": "ops",
@@ -98,7 +98,7 @@ fn scheduler_calls() -> Vec<Value> {
     ]
 }
 
-/// Values that are wrong nearly everywhere, or only just right.
+/// Generates boundary values and values that are invalid in most fields.
 fn strange() -> impl Strategy<Value = Value> {
     let numbers = [-1.0, 0.0, 1e-9, 0.0005, 1e18, 1e308, -1e308, f64::from(u32::MAX)];
     let texts = ["", "*", "/", "..", "a/b", "\u{0}", "ü\u{1f600}", "NaN", "Infinity", "-1", "true"];
@@ -122,7 +122,7 @@ fn strange() -> impl Strategy<Value = Value> {
     ]
 }
 
-/// Puts something else in the place that `way` leads to.
+/// Replaces the JSON node that `path` selects with `new`.
 fn replace(value: &mut Value, way: &[usize], new: Value) {
     let Some((step, rest)) = way.split_first() else {
         *value = new;
@@ -145,7 +145,7 @@ fn replace(value: &mut Value, way: &[usize], new: Value) {
     }
 }
 
-/// A right call with some places changed.
+/// Generates a well-formed call with up to two nodes replaced.
 fn changed(calls: Vec<Value>) -> impl Strategy<Value = Value> {
     let changes = vec((vec(any::<usize>(), 1..7), strange()), 0..3);
     (proptest::sample::select(calls), changes).prop_map(|(mut call, changes)| {
@@ -154,7 +154,7 @@ fn changed(calls: Vec<Value>) -> impl Strategy<Value = Value> {
     })
 }
 
-/// Bytes with some of them changed, put in, or cut off.
+/// Randomly overwrites, inserts or truncates bytes.
 fn damaged(bytes: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let damage = vec((any::<usize>(), any::<u8>(), 0..3_u8), 0..4);
     (bytes, damage).prop_map(|(mut bytes, damage)| {
@@ -196,7 +196,7 @@ fn headers() -> impl Strategy<Value = Vec<(&'static str, Vec<u8>)>> {
     vec((proptest::sample::select(names.to_vec()), text), 0..3)
 }
 
-/// The endpoints beside those of calls, but for those that change the masters or who may ask.
+/// Returns the other endpoints to fuzz, without those that change membership or ACLs.
 fn paths() -> Vec<&'static str> {
     "/teardown /quota /quota/r /weights /maintenance/schedule /maintenance/status /machine/up
      /files/read /files/browse /files/download /logging/toggle /slaves /tasks /frameworks /state
@@ -206,7 +206,7 @@ fn paths() -> Vec<&'static str> {
         .collect()
 }
 
-/// A form with the resources of a call that was right.
+/// Generates a form body from the resources of a well-formed call.
 fn form(agent_id: &str) -> impl Strategy<Value = Vec<u8>> + use<> {
     let lists = operator_calls(agent_id).into_iter().filter_map(|call| {
         let member = &call[call["type"].as_str()?.to_lowercase()];
@@ -220,7 +220,7 @@ fn form(agent_id: &str) -> impl Strategy<Value = Vec<u8>> + use<> {
     }))
 }
 
-/// What lists and files are asked with.
+/// Generates query strings for the list and file endpoints.
 fn parameters() -> impl Strategy<Value = String> {
     let parameter = concat!(
         "(limit|offset|after|order|label|level|duration|task_id|role|agent_id|principal|state|path",
@@ -295,7 +295,7 @@ async fn whatever_is_sent_is_answered() {
             for (name, value) in ask.headers {
                 request = request.header(name, value);
             }
-            // A stream has no end: the head of the answer is enough.
+            // Read only the response head, because streams never end.
             let answer = runtime.block_on(request.send());
             let status =
                 answer.map_err(|error| TestCaseError::fail(format!("{error:?}")))?.status();

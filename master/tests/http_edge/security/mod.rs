@@ -1,4 +1,9 @@
-//! Security.
+//! Tests of access control and input handling.
+//!
+//! - `authz.rs`, `permission_matrix.rs`: authorization of every call
+//! - `acls.rs`: replacing ACLs at runtime
+//! - `audit.rs`: the audit log
+//! - `bad_input.rs`, `fuzz.rs`: invalid and random requests
 
 mod acls;
 pub(crate) mod audit;

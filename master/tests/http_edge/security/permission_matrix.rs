@@ -1,7 +1,6 @@
-//! Every mutating call, by every way, and what concerns the master's own process, for every
-//! principal and object: who may is let through, and who may not is refused and leaves nothing
-//! behind. The lists and what is expected follow from one small table of rights, not from the code
-//! under test.
+//! Tests every mutating call and process endpoint for every principal and object. Allowed calls
+//! pass authorization, and denied calls get 403 and change nothing. The expected results come from
+//! `may`, which is independent of the code under test.
 
 use http::Method;
 use reqwest::RequestBuilder;
@@ -11,22 +10,23 @@ use crate::security::authz::ways;
 use crate::support::calls::{leased, reserved_cpus, send, static_disk, volume};
 use crate::support::{Agent, Cluster, client, json};
 
-/// `all` may do everything, the others something about a role or what is theirs, `none` nothing.
+/// `all` may do everything and `none` nothing. The others may act on certain roles or on their own
+/// resources.
 const PRINCIPALS: [&str; 5] = ["all", "ads", "web", "below", "none"];
 const ROLES: [&str; 4] = ["ads", "web", "ads/eu", "other"];
-/// Who reserved or created something.
+/// The principals that reserve or create resources.
 const OWNERS: [&str; 2] = ["ads", "web"];
 
-/// What a right is about.
+/// The object of a permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Object {
     Role(&'static str),
     Owner(&'static str),
-    /// The action as a whole.
+    /// The action has no specific object.
     Whole,
 }
 
-/// The table of rights.
+/// Returns whether `principal` should be allowed to act on `object`.
 fn may(principal: &str, object: Object) -> bool {
     match (principal, object) {
         ("all", _) => true,
@@ -36,7 +36,7 @@ fn may(principal: &str, object: Object) -> bool {
     }
 }
 
-/// The same as Mesos' lists.
+/// Expresses `may` as Mesos ACLs.
 fn acls() -> Value {
     let any = json!({"type": "ANY"});
     let values = |value: &str| json!({"values": [value]});
@@ -97,7 +97,7 @@ async fn guarded() -> (Cluster, String, Agent) {
     std::fs::write(&file, json!({"credentials": entries}).to_string()).unwrap();
     let credentials = format!("--credentials={}", file.display());
     let acls = format!("--acls={}", acls());
-    // Any file that is there.
+    // Any existing file will do.
     let log = concat!("--external-log-file=", env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     let flags = [credentials.as_str(), acls.as_str(), "--authenticate-http-readwrite", log];
     let cluster = Cluster::start(1, 1, &flags).await;
@@ -107,14 +107,14 @@ async fn guarded() -> (Cluster, String, Agent) {
     (cluster, leader, agent)
 }
 
-/// One call about one object.
+/// One request and the object that it acts on.
 struct Case {
     name: String,
     object: Object,
     request: RequestBuilder,
 }
 
-/// The operations on resources, by every way in.
+/// Returns the resource operations, through every endpoint.
 fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
     let by = |name: &str, operation: &Value| -> Value {
         serde_json::from_str(&operation.to_string().replace("\"ops\"", &format!("\"{name}\"")))
@@ -135,7 +135,7 @@ fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
     }
     for owner in OWNERS {
         let cpus = json!([reserved_cpus(owner, 1.0)]);
-        // Of the volume only its id and its size count, not whom the request names.
+        // The volume is matched by id and size. The principal in the request is ignored.
         let there = json!([volume(owner, "kept", 9.0)]);
         for operation in [
             json!({"type": "UNRESERVE", "unreserve": {"resources": by(owner, &cpus)}}),
@@ -153,7 +153,7 @@ fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
     cases.collect()
 }
 
-/// Everything else that changes something.
+/// Returns all other mutating calls.
 fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
     let to =
         |method: Method, path: &str| client().request(method, format!("http://{leader}{path}"));
@@ -167,7 +167,7 @@ fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
         let object = Object::Role(role);
         let config = json!({"role": role, "limits": one_cpu});
         let quota = json!({"type": "UPDATE_QUOTA", "update_quota": {"quota_configs": [config]}});
-        // Roles below others have none, whoever asks.
+        // Nested roles cannot have a quota, for any caller.
         if !role.contains('/') {
             add("UPDATE_QUOTA", object, v1(&quota));
         }
@@ -203,7 +203,7 @@ fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
         ("/maintenance/schedule", schedule),
         ("/machine/down", machines.clone()),
         ("/machine/up", machines),
-        // No such master is there: whoever may hears that.
+        // Master 99 does not exist, so an authorized caller gets an error that says so.
         ("/api/v1/servers/promote", json!({"id": 99})),
         ("/api/v1/servers/remove", json!({"id": 99})),
         ("/api/v1/servers/transfer-leader", json!({"to": 99})),
@@ -215,7 +215,7 @@ fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
     cases
 }
 
-/// What concerns the master's own process: its log, and how much it logs.
+/// Returns the calls on the master's log file and log level.
 fn of_process(leader: &str) -> Vec<Case> {
     let path = "/master/log";
     let level = json!({"level": 2, "duration": {"nanoseconds": 3_600_000_000_000_u64}});
@@ -234,7 +234,7 @@ fn of_process(leader: &str) -> Vec<Case> {
     calls.into_iter().chain(toggles).collect()
 }
 
-/// Everything that a call could have changed.
+/// Reads all state that a call could have changed.
 async fn picture(leader: &str) -> Vec<Value> {
     let mut picture = Vec::new();
     for path in ["/api/v1/agents", "/api/v1/operations", "/api/v1/servers"] {
@@ -276,12 +276,13 @@ async fn z01_every_call_for_every_principal_and_object() {
         for Case { name, object, request } in cases {
             let is_allowed = may(principal, object);
             let request = request.basic_auth(principal, Some(principal));
-            // Whoever may only tries.
+            // Authorized calls are dry runs, so that the state stays the same.
             let request = if is_allowed { request.query(&[("dry_run", "true")]) } else { request };
             let answer = send(request).await;
             let what = format!("{principal}: {name} {object:?}: {}", answer.text);
             assert_eq!(answer.status == 403, !is_allowed, "{} {what}", answer.status);
-            // The call was understood; of a master that nobody knows it says just that.
+            // The request must have reached its handler. A 404 is expected only for the unknown
+            // master.
             let is_understood = !matches!(answer.status, 401 | 404 | 405 | 415 | 500..);
             assert!(is_understood || answer.text.contains("is not a member"), "{what}");
             *(if is_allowed { &mut allowed } else { &mut denied }) += 1;

@@ -1,10 +1,10 @@
-//! Requests as Mesos' clients make them, and their answers.
+//! Builds and sends requests in the forms that Mesos clients use.
 
 use serde_json::{Value, json};
 
 use crate::support::{Agent, client};
 
-/// Status, headers of interest, and text of an answer.
+/// A complete HTTP response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -30,12 +30,12 @@ pub(crate) async fn send(request: reqwest::RequestBuilder) -> Answer {
     }
 }
 
-/// A call of `/api/v1`.
+/// Posts an operator call to `/api/v1`.
 pub(crate) async fn call(address: &str, query: &str, call: &Value) -> Answer {
     send(client().post(format!("http://{address}/api/v1{query}")).json(call)).await
 }
 
-/// A form body of an unversioned endpoint.
+/// Encodes a form body for an unversioned endpoint.
 pub(crate) fn form_body(fields: &[(&str, &str)]) -> String {
     let escape = |text: &str| -> String { text.bytes().map(|b| format!("%{b:02x}")).collect() };
     let pairs: Vec<String> =
@@ -47,7 +47,7 @@ pub(crate) async fn form(address: &str, path: &str, fields: &[(&str, &str)]) -> 
     send(client().post(format!("http://{address}{path}")).body(form_body(fields))).await
 }
 
-/// A reservation of cpus for the role `ads`.
+/// Builds a RESERVE_RESOURCES call for CPUs in the role `ads`.
 pub(crate) fn reservation(agent: &Agent, cpus: f64) -> Value {
     json!({"type": "RESERVE_RESOURCES", "reserve_resources": {
         "agent_id": {"value": agent.id.as_str()}, "resources": [reserved_cpus("ads", cpus)]}})
@@ -58,20 +58,20 @@ pub(crate) fn reserved_cpus(role: &str, cpus: f64) -> Value {
         "reservations": [{"type": "DYNAMIC", "role": role, "principal": "ops"}]})
 }
 
-/// A cpu that is reserved for so long.
+/// Builds one reserved CPU with a TTL.
 pub(crate) fn leased(role: &str, ttl: &str) -> Value {
     let mut cpu = reserved_cpus(role, 1.0);
     cpu["reservations"][0]["labels"] = json!({"labels": [{"key": "holdfast.ttl", "value": ttl}]});
     cpu
 }
 
-/// Disk, statically reserved for a role.
+/// Builds disk that is statically reserved for `role`.
 pub(crate) fn static_disk(role: &str, size: f64) -> Value {
     json!({"name": "disk", "type": "SCALAR", "scalar": {"value": size},
         "reservations": [{"type": "STATIC", "role": role}]})
 }
 
-/// A volume of `ops` on such disk.
+/// Builds a volume that `ops` created on statically reserved disk.
 pub(crate) fn volume(role: &str, id: &str, size: f64) -> Value {
     let mut volume = static_disk(role, size);
     volume["disk"] = json!({"persistence": {"id": id, "principal": "ops"},

@@ -1,5 +1,5 @@
-//! What the tests of the HTTP edge share: a master in this process, an HTTP client, and an agent
-//! that speaks the real protocol and keeps nothing on a disk.
+//! Test support: in-process masters, an HTTP client, and an in-memory agent that speaks the real
+//! protocol. `calls.rs` builds requests.
 
 pub(crate) mod calls;
 
@@ -24,7 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 const DEADLINE: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The flag that keeps requests on record.
+/// The flag that enables the audit log.
 const TRAIL: &str = "--audit-trail-mb";
 
 #[derive(Parser)]
@@ -34,7 +34,7 @@ struct Line {
     flags: Flags,
 }
 
-/// Masters of one cluster; dropped, they end.
+/// The masters of one cluster. They are stopped on drop.
 pub(crate) struct Cluster {
     pub(crate) addresses: Vec<String>,
     _folder: TempDir,
@@ -50,7 +50,7 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// A cluster of `members` masters, of which the first `started` run, with further flags.
+    /// Configures `members` masters with the extra flags `more`, and starts the first `started`.
     pub(crate) async fn start(members: usize, started: usize, more: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let ports = free_ports(2 * members);
@@ -67,8 +67,8 @@ impl Cluster {
                 format!("--peers={peers}"),
                 format!("--work-dir={}", work_dir.display()),
             ];
-            // Tests see that nothing was proposed by the length of the log: what is refused goes
-            // into it only where a test asks for that.
+            // Tests use the log length to check that nothing was proposed. The audit log would add
+            // entries for rejected requests, so it is off unless a test enables it.
             let says = more.iter().any(|flag| flag.starts_with(TRAIL));
             let quiet = (!says).then_some("--audit-trail-mb=0");
             let line = line.iter().map(String::as_str).chain(more.iter().copied()).chain(quiet);
@@ -85,8 +85,8 @@ impl Cluster {
         cluster
     }
 
-    /// The address of the master that leads and serves, once there is one and all features are in
-    /// force: nothing is written to the log from then on that no test asks for.
+    /// Waits for a serving leader at the highest feature level, and returns its address. From then
+    /// on, only a test's own calls add log entries.
     pub(crate) async fn leader(&self) -> String {
         until_some("a leader", async || {
             for address in &self.addresses {
@@ -105,12 +105,12 @@ impl Cluster {
     }
 }
 
-/// Waits until a condition holds.
+/// Polls until the condition is true.
 pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     until_some(what, async || holds().await.then_some(())).await;
 }
 
-/// Waits until there is something.
+/// Polls until `find` returns `Some`.
 pub(crate) async fn until_some<T>(what: &str, mut find: impl AsyncFnMut() -> Option<T>) -> T {
     let search = async {
         loop {
@@ -120,7 +120,9 @@ pub(crate) async fn until_some<T>(what: &str, mut find: impl AsyncFnMut() -> Opt
             tokio::time::sleep(PAUSE).await;
         }
     };
-    tokio::time::timeout(DEADLINE, search).await.unwrap_or_else(|_| panic!("not in time: {what}"))
+    tokio::time::timeout(DEADLINE, search)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting for: {what}"))
 }
 
 fn free_ports(count: usize) -> Vec<u16> {
@@ -129,7 +131,7 @@ fn free_ports(count: usize) -> Vec<u16> {
     sockets.iter().map(|socket| socket.local_addr().unwrap().port()).collect()
 }
 
-/// A client that follows no redirect.
+/// Builds a client that does not follow redirects.
 pub(crate) fn client() -> reqwest::Client {
     reqwest::Client::builder()
         .redirect(reqwest::redirect::Policy::none())
@@ -139,19 +141,19 @@ pub(crate) fn client() -> reqwest::Client {
         .unwrap()
 }
 
-/// Status and text of a GET.
+/// Sends a GET and returns the status and body.
 pub(crate) async fn get(address: &str, path: &str) -> Result<(u16, String), reqwest::Error> {
     let response = client().get(format!("http://{address}{path}")).send().await?;
     Ok((response.status().as_u16(), response.text().await?))
 }
 
-/// The JSON body of a GET that answers 200.
+/// Sends a GET and returns its JSON body, or `None` unless the status is 200.
 pub(crate) async fn json(address: &str, path: &str) -> Option<Value> {
     let (status, text) = get(address, path).await.ok()?;
     (status == 200).then(|| serde_json::from_str(&text).unwrap())
 }
 
-/// An agent with a session: it confirms what it is ordered while `obey` is true.
+/// A fake agent with an open session. It confirms orders while `confirm_orders` is true.
 pub(crate) struct Agent {
     pub(crate) id: AgentId,
     pub(crate) obey: watch::Sender<bool>,
@@ -180,7 +182,8 @@ impl Agent {
         Self::try_register_as(address, credential, name, resources).await.unwrap()
     }
 
-    /// Registers, or gives the status that its stream ended with; a refusal is `ABORTED`.
+    /// Registers an agent, or returns the status that ended its stream. A rejected registration is
+    /// `ABORTED`.
     pub(crate) async fn try_register_as(
         address: &str,
         credential: Option<(&str, &str)>,
