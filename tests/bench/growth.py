@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Measures how the leader's CPU time grows with the number of agents, frameworks and reservations
-per agent. Runs `holdfast bench agents` at two sizes of each, on fresh clusters."""
+"""Goal S4 with emulated agents: how the leader's processor time grows with agents, frameworks and
+reservations per agent. Runs `holdfast bench agents` at two sizes of each, on fresh clusters."""
 
 import argparse
 import math
@@ -10,7 +10,7 @@ import tempfile
 
 BASE = {"count": 2_000, "frameworks": 20, "reservations": 10, "tasks": 2}
 
-# Each case has the flag to scale, the factor, and the largest acceptable exponent per measurement.
+# The flag that grows, by which factor, and the largest exponent that is wanted of what.
 GROWTHS = [
     ("count", 8, 1.1, ["agent", "offer", "reservation", "task"]),
     ("frameworks", 10, 0.3, ["offer"]),
@@ -19,7 +19,7 @@ GROWTHS = [
 
 
 def costs(flags, sizes):
-    """Returns the leader's CPU time per item in microseconds, by kind of item."""
+    """Microseconds of the leader for each thing, by its noun."""
     with tempfile.TemporaryDirectory() as folder:
 
         def holdfast(*words):
@@ -43,7 +43,7 @@ def main():
     for name, factor, goal, nouns in GROWTHS:
         large = costs(flags, {**BASE, name: BASE[name] * factor})
         for noun in nouns:
-            # For agents the exponent describes the total cost; for the others, one operation.
+            # That of agents is the exponent of the whole, the others are of one operation.
             exponent = math.log(large[noun] / small[noun], factor) + (name == "count")
             print(
                 f"--{name} {BASE[name]} x {factor}: {small[noun]}, then {large[noun]} µs per "

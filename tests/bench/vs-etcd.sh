@@ -1,7 +1,7 @@
 #!/bin/bash
-# Benchmarks a release build against etcd. Both clusters run at once and are loaded in turn. Prints
-# the median of all rounds for each target, with etcd's figure and the ratio. The exit status only
-# reports whether the measurement ran, not whether the targets were met.
+# Measures a release build beside etcd in one run: both clusters up, one loaded at a time, in
+# turn, medians of all rounds. Prints each goal with etcd's figure and the ratio beside it.
+# Judges no build: the exit status only says whether it could be measured.
 set -u
 
 usage() {
@@ -56,7 +56,7 @@ mkdir -p "$work_dir" && work_dir=$(cd "$work_dir" && pwd) || fail "no folder for
 dev=$work_dir/holdfast results=$work_dir/results.txt
 : >"$results"
 
-# Locate etcd's scripts, binaries and load generator.
+# The peer: its scripts, its programs, and the client that loads it.
 with_etcd=yes
 without() { echo "# without etcd: $1; our figures alone"; with_etcd=; }
 bench_of_etcd=${PEERS_DIR:-}/bin/etcdbench
@@ -91,12 +91,12 @@ if [ -n "$with_etcd" ]; then etcd_cluster wipe; etcd_cluster start; fi
 of_cluster() { python3 -c "import json,sys; c = json.load(open('$dev/cluster.json')); $1"; }
 pids() { of_cluster "print(*[m['pid'] for m in c['masters']])"; }
 leader() { curl -s -o /dev/null -w '%{redirect_url}' "http://127.0.0.1:$port/redirect"; }
-# Prints the masters' CPU time in hundredths of a second.
+# Processor time of our masters in hundredths of a second.
 ticks() { for pid in $(pids); do cut -d')' -f2 "/proc/$pid/stat"; done | awk '{n += $12 + $13} END {print n}'; }
 # note NAME SIDE VALUE
 note() { echo "$1 $2 $3" >>"$results"; }
 bench() { "$holdfast" bench "$@" --dir "$dev" -o json 2>>"$work_dir/errors.log"; }
-# Records the given keys of the first entry in a benchmark's JSON output.
+# From the JSON of a bench: key by key of its first entry, as notes.
 take() {
     python3 -c '
 import json, sys
@@ -120,7 +120,7 @@ if command -v wrk >/dev/null && [ -r "$peers/reserve.lua" ]; then
         "$(leader)api/v1"
 fi
 
-# reserve NAME CLIENTS: records Holdfast's rate, p50, p99 and CPU time per operation.
+# reserve NAME CLIENTS: our rate, p50, p99 and processor time of one operation.
 reserve() {
     if [ "$generator" = "holdfast bench" ]; then
         bench reserve --clients "$2" --seconds "$seconds" | take "$1" .rate=operations_per_second \
@@ -138,7 +138,7 @@ reserve() {
         $1 == "p50" || $1 == "p99" {print name "." $1 " holdfast " $2}
         $1 == "error" {print name ".errors holdfast " $2}' >>"$results"
 }
-# etcd_load NAME MODE CLIENTS CONNECTIONS: records the same figures for etcd.
+# etcd NAME MODE CLIENTS CONNECTIONS: the same of etcd.
 etcd_load() {
     [ -n "$with_etcd" ] || return
     "$bench_of_etcd" -pids "$(etcd_pids)" -mode "$2" -clients "$3" -conns "$4" -secs "$seconds" \
@@ -165,7 +165,7 @@ for round in $(seq "$rounds"); do
     if wants P2; then reserve P2 64; etcd_load P2 put 64 8; fi
     if wants P4; then reserve P4 1; etcd_load P4 put 1 1; fi
     if wants P3; then
-        # Alternate the order, because the second run pays for the first one's snapshots.
+        # Whoever goes second pays for the snapshots of the first, so they take turns.
         for kept in $((round % 2 * 1750)) $((1750 - round % 2 * 1750)); do
             name=P3.empty; [ "$kept" = 0 ] || name=P3.full
             bench reserve --clients 64 --agents 2 --seconds "$seconds" --reservations "$kept" |
@@ -229,7 +229,7 @@ rows = []
 
 
 def row(goal, what, ours, theirs, unit, must, bound, of_ratio=True):
-    """Adds a result row. `must` is '>=' or '<='. A ratio has no verdict without etcd."""
+    """`must` is '>=' or '<='; without a peer a bound on the ratio says nothing."""
     if goal not in only and not (goal == "P5" and "P1" in only):
         return
     ratio = ours / theirs if ours is not None and theirs else None

@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
-# Runs unmodified third-party Mesos clients against local clusters: once with the leader as the
-# first address and once with a follower. Prints a table, and the last output of each failed client.
-# README.md describes the clients.
+# Programs that others wrote for Mesos, unmodified, against local clusters of the built program:
+# each once with the leader as its first address and once with a follower. Prints a table, and the
+# end of what a failed one said. README.md tells what each of them does.
 #
 #   tests/clients/run.sh [CLIENT...]     all, or those whose names begin so
 #
-# HOLDFAST_BIN is the binary (default: target/debug/holdfast). CLIENTS_DIR is a directory in which
-# the clients stay installed between runs (default: a temporary directory).
+# HOLDFAST_BIN names the program (default: target/debug/holdfast). CLIENTS_DIR names a folder in
+# which the clients stay installed for the next time; without it they go into a temporary one.
 set -euo pipefail
 cd "$(dirname "$0")"
 
 holdfast=$(realpath "${HOLDFAST_BIN:-../../target/debug/holdfast}")
 wanted=("$@")
 scratch=$(mktemp -d)
-# Use a RAM disk if possible. A busy disk can cause an election, which stalls clients that know only
-# one address.
+# In memory where that is possible: a busy disk may cost a leader its office, and then a client
+# that knows one address only waits for it.
 clusters=$(mktemp -d -p /dev/shm 2>/dev/null || mktemp -d)
 installed=${CLIENTS_DIR:-$scratch/clients}
 
@@ -26,13 +26,13 @@ finish() {
 }
 trap finish EXIT
 
-# start NAME PORT FLAGS...: starts a cluster on the next free block of ports. Sets `leader` and
-# `follower` (all masters, with that one first) and `agent`.
+# start NAME PORT FLAGS...: a cluster of its own, on the next block of ports that is free. Sets
+# what the scripts take: all masters with the `leader` or a `follower` in front, and the `agent`.
 start() {
   local name=$1 port=$2 offset master first others=''
   shift 2
   for offset in 0 200 400 600 800; do
-    # Start clusters one at a time, because startup has a timeout and the machine may be slow.
+    # One after the other: forming a cluster is timed, and a small machine has much to do.
     flock -o "$scratch/start" "$holdfast" dev --detach --dir "$clusters/$name" \
       --port $((port + offset)) --agents 1 "$@" \
       >"$scratch/$name.log" 2>&1 && break
@@ -57,7 +57,7 @@ is_wanted() {
   return 1
 }
 
-# row CLIENT HOW LANGUAGE COMMAND...: runs a client and records the result.
+# row CLIENT HOW LANGUAGE COMMAND...: runs a client, and notes how it went.
 row() {
   local client=$1 how=$2 language=$3 began=$SECONDS result=ok
   local log="$scratch/$client $how.log"
@@ -74,7 +74,7 @@ row() {
     tee -a "$scratch/table"
 }
 
-# These clients wait for a heartbeat after most events, so run them in parallel.
+# These wait for a heartbeat after most events: all at once.
 requests() {
   start requests 24000
   local library
@@ -108,7 +108,7 @@ operators() {
   done
 }
 
-# These clients check exact values, so they need a cluster of their own.
+# They check values: nobody else is to use this cluster.
 monitors() {
   start monitors 24020 --agent-flag attributes=rack:a
   local how
@@ -118,7 +118,7 @@ monitors() {
   done
 }
 
-# Only the scheduler API is authenticated, because the scripts verify with anonymous reads.
+# Only the scheduler API asks who it is: the scripts check by reading, without a name.
 credentials() {
   echo '{"credentials": [{"principal": "ops", "secret": "word"}]}' >"$scratch/credentials"
   start credentials 24120 --master-flag "credentials=$scratch/credentials" \
@@ -131,7 +131,7 @@ credentials() {
 }
 
 executors() {
-  # This driver reconnects no sooner than 2 s after losing its agent, and then after 4 s more.
+  # This driver comes back 2 s after it lost its agent at the earliest, and then after 4 more.
   start executors 24160 --masters 1 --master-flag allocation-interval=100ms \
     --agent-flag executor-reregistration-timeout=15secs
   row pymesos-executor 'agent killed' python venv/bin/python executor/many_tasks.py \

@@ -1,17 +1,19 @@
 #!/usr/bin/env python3
-"""Runs all black-box conformance cases except those listed as waiting.
+"""Runs every black-box case that can pass so far, and counts the others by what they wait for.
 
 check.py [--jobs N] [--waiting] [--out report.json] [FOLDER]
 
-FOLDER contains scenarios.yaml and validation.json (default: ../data/conformance). A unit passes or
-fails as a whole: one variant of a scenario (`rse-007/v1`), one side of a validation case
-(`val-re-005/operator`), or a whole case (`val-ht-001`). `waits.txt` lists the units that need an
-unimplemented feature; they are counted by feature. With another FOLDER, every unit that subscribes
-a framework also counts as waiting. `--waiting` runs only the waiting units, to find outdated
-entries. `../conformance-deviations.md` lists the intentional differences.
+FOLDER holds scenarios.yaml and validation.json (default: ../data/conformance). A unit is one
+thing that passes or fails: a scenario in one variant (`rse-007/v1`), one side of a validation
+case (`val-re-005/operator`), or a whole case (`val-ht-001`). `waits.txt` names the units that
+wait for something that is not built yet; they are counted by that, never dropped. In another
+FOLDER, whose cases the list cannot know, whatever subscribes a framework waits too. `--waiting`
+runs exactly those that wait instead, to find lines of the list that are no longer true.
+`../conformance-deviations.md` names the units that are answered differently on purpose.
 
-The last line is `conformance: N passed, N failed, N deviate, N skipped, N wait (…)`. Exits with 1
-if a unit fails, a list has an outdated entry, or nothing ran. `run.py` runs single cases by name.
+Ends with one line: `conformance: N passed, N failed, N deviate, N skipped, N wait (…)`. Exit 1 on
+a failure, on a line of a list that is not true, or with nothing run. `run.py` beside it runs
+single cases by name.
 """
 import argparse
 import collections
@@ -41,13 +43,13 @@ SCENARIO_SECONDS = 60
 INTERVAL = "1s"
 SHARE_MAX = 8
 PORT_FIRST, PORT_COUNT = 11000, 19000
-# Cases mostly wait for processes, so run more of them at once than there are CPUs.
+# Most of a case is waiting for processes, so that more of them than processors run at a time.
 JOBS_PER_PROCESSOR = 3
 
 
 class Unit:
-    """One runnable test. `kind` is `scenario` or `validation`. `names` are the keys that match it
-    in a list: its own name, its case, its group, and its group's side."""
+    """One thing to run. `kind` is `scenario` or `validation`; `names` are what the list may call
+    it by: its own name, its case, its group, and its group on that side."""
 
     def __init__(self, kind, name, group, case, variant=None):
         self.kind, self.name, self.group, self.case, self.variant = kind, name, group, case, variant
@@ -55,7 +57,7 @@ class Unit:
         self.names = [name, case["id"], group] + [group + "/" + s for s in side]
 
     def subscribes(self):
-        """Returns whether the unit uses a framework."""
+        """Whether a framework is part of it."""
         if self.kind == "scenario":
             return any("framework" in step for step in self.case["steps"])
         request = self.case.get("request", {})
@@ -94,7 +96,7 @@ def validation_units(path):
 
 
 def read_waits(path):
-    """Parses lines of the form `NAME: reason`. `#` starts a comment."""
+    """`NAME: what it waits for` per line; what follows `#` is a comment."""
     waits = {}
     with open(path) as file:
         for number, line in enumerate(file, 1):
@@ -108,14 +110,14 @@ def read_waits(path):
 
 
 def read_deviations(path):
-    """Returns the names in the first column of the table."""
+    """The names in the first column of the table."""
     with open(path) as file:
         rows = (re.match(r"\|\s*`?([a-z]+-[\w/-]*\d[\w/-]*)`?\s*\|", line) for line in file)
         return {row.group(1) for row in rows if row}
 
 
 def assign(units, waits, is_foreign):
-    """Returns (units to run, [(waiting unit, reason)], list entries that match no unit)."""
+    """-> (units that run, [(unit, reason)] that wait, lines that name nothing)"""
     run, waiting, used = [], [], set()
     for unit in units:
         name = next((name for name in unit.names if name in waits), None)
@@ -137,7 +139,7 @@ def run_scenario(unit, base):
 
 
 def run_validation(units, base):
-    """Runs one worker's batch. Cases with the same configuration share a cluster."""
+    """One worker's share: cases that want the same cluster share it."""
     results = []
 
     def report(name, group, status, reason, seconds):
@@ -164,8 +166,8 @@ def work(job):
 
 
 def jobs_of(units, base):
-    """Splits the units into batches, longest first. Each scenario is its own batch. Validation
-    cases are batched by group and ACLs, so that they can share a cluster."""
+    """Scenarios one by one; validation cases in short shares of one group and one set of access
+    rules, so that they share clusters. The longest come first."""
     by_cluster = collections.defaultdict(list)
     for unit in units:
         if unit.kind == "validation":
@@ -187,7 +189,7 @@ def execute(units, base, workers):
 
 
 def judge(results, deviations):
-    """Reports a listed deviation as `deviate` if it fails, and as a failure if it passes."""
+    """Turns the failure of a unit that deviates into `deviate`, and its passing into a failure."""
     for name, group, status, reason, seconds in results:
         if deviations & {name, name.split("/")[0]}:
             if status == "failed":

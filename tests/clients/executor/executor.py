@@ -1,7 +1,7 @@
 """An executor that runs many tasks in one process, written with UNMODIFIED pymesos.
 
-Each task appends a line to the file `ran` in the sandbox, which shows how often it ran and in which
-process. Updates that cannot be sent while the agent is down are retried.
+Each task appends a line to the file `ran` in the sandbox, so that whoever reads it sees what ran
+how often and in which process. What cannot be said while the agent is away is said again.
 """
 import os
 import queue
@@ -39,7 +39,7 @@ class Runner(Executor):
 
     def frameworkMessage(self, driver, message):
         reply = b'heard ' + decode_data(message)
-        # Use another thread, because this one reads the responses.
+        # Not from this thread, which is the one that reads the answers.
         say = threading.Thread(target=persist, args=(driver.sendFrameworkMessage, encode_data(reply)))
         say.daemon = True
         say.start()
@@ -58,7 +58,7 @@ class Runner(Executor):
 
 
 def persist(call, message):
-    """The driver assigns a status its UUID before sending, so retries are recognisable."""
+    """The driver names a status before it sends it, so that a repetition is known as one."""
     while True:
         try:
             return call(message)
@@ -79,7 +79,7 @@ def main():
 
 
 if __name__ == '__main__':
-    # The agent kills the process group when the shutdown grace period ends.
+    # The agent ends the whole group when the time to shut down is over.
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     try:
         main()

@@ -3,8 +3,8 @@ twice. Scheduler and executor are written with UNMODIFIED pymesos.
 
 usage: many_tasks.py HOLDFAST CLUSTER_DIR    (a cluster of `holdfast dev` that is this script's own)
 
-Checks that each task runs once and is reported finished once, all in one process; that messages
-pass both ways before and after a restart; and that TEARDOWN shuts down the executor.
+Verified: each task is heard to finish exactly once and ran exactly once, all in one process;
+messages go both ways before and after a restart; TEARDOWN asks the executor to end.
 """
 import collections
 import getpass
@@ -26,7 +26,7 @@ from pymesos import MesosSchedulerDriver, Scheduler, decode_data, encode_data  #
 HOLDFAST, DIR = sys.argv[1], sys.argv[2]
 TASKS = int(os.environ.get('TASKS', '100'))
 TIMEOUT = float(os.environ.get('TIMEOUT', '120'))
-# The agent is killed when this many tasks have finished.
+# The agent is killed when so many tasks have finished.
 KILLS = [TASKS // 4, TASKS * 3 // 5]
 TASK = {'cpus': 0.01, 'mem': 1}
 TASKS_PER_OFFER = 8
@@ -41,7 +41,7 @@ def layout():
 
 
 def room(offer):
-    """Returns how many tasks fit. Resources that a task frees may be offered separately."""
+    """How many tasks fit: what a task frees may be offered by itself."""
     free = collections.Counter()
     for resource in offer['resources']:
         if resource['name'] in TASK:
@@ -90,14 +90,14 @@ class Launcher(Scheduler):
     def statusUpdate(self, driver, status):
         task, state = status['task_id']['value'], status['state']
         with self.changed:
-            # The offer became invalid when the agent died. The task never launched, so retry.
+            # The offer ended with the agent: the task was never launched, and is tried again.
             if status.get('reason') == 'REASON_INVALID_OFFERS':
                 self.to_launch.append(int(task.split('.')[0]))
                 self.open -= 1
                 return
             if state not in ('TASK_STARTING', 'TASK_RUNNING', 'TASK_FINISHED'):
                 S.fail('%s %s' % (task, json.dumps(status)))
-            # An update that was not acknowledged in time is resent with the same UUID.
+            # One that was not acknowledged in time comes again, under the same name.
             if (status['uuid'], state) not in self.statuses[task]:
                 self.statuses[task].append((status['uuid'], state))
                 self.finished += state == 'TASK_FINISHED'
@@ -133,14 +133,14 @@ def is_running(pid):
 def restart_agent():
     agent = layout()['agents'][0]
     os.kill(agent['pid'], signal.SIGKILL)
-    # `dev` restarts only the stopped processes.
+    # `dev` leaves alone what still runs.
     wait_for(lambda: not is_running(agent['pid']), 'the end of the agent')
     subprocess.run([HOLDFAST, 'dev', '--detach', '--dir', DIR], check=True, stdout=subprocess.DEVNULL)
     S.ok('agent %d killed with kill -9, back as %d' % (agent['pid'], layout()['agents'][0]['pid']))
 
 
 def exchange(driver, launcher, word):
-    """Resends a message until it is answered. As in Mesos, a restart can lose messages."""
+    """A message that meets a restart is lost, as Mesos has it: it is said until it is answered."""
     expected = (EXECUTOR, b'heard ' + word)
     for _ in range(int(TIMEOUT)):
         driver.sendFrameworkMessage({'value': EXECUTOR}, launcher.agent_id, encode_data(word))
@@ -163,7 +163,7 @@ def wait_for(find, what):
 def lines():
     sandboxes = os.path.join(layout()['agents'][0]['work_dir'], 'slaves', '*', 'frameworks', '*',
                              'executors', EXECUTOR, 'runs', '*', 'ran')
-    # Skip `latest`, which is a link to another run directory.
+    # The link `latest` leads to one that is there already.
     files = {os.path.realpath(path) for path in glob.glob(sandboxes)}
     if len(files) != 1:
         S.fail('the executor ran %d times: %s' % (len(files), files))

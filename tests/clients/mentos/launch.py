@@ -1,6 +1,6 @@
 """Launch-only life cycle with UNMODIFIED mentos (tornado based, JSON).
-It probes the master with GET before subscribing, and continues only after a 307 or a 405. It reads
-one event per HTTP chunk.
+It pings its master with GET before it subscribes, and goes on from there only after a 307 or a refusal
+of the method; of its events it reads one for each chunk that comes.
 env ROUNDS is the number of tasks, one after the other; TIMEOUT"""
 import collections
 import collections.abc
@@ -10,7 +10,7 @@ import threading
 import uuid
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), '..', 'common'))
 from mesos_http import Steps, find_leader, get_json  # noqa: E402
-# Tornado 4 expects this alias, which Python removed in 3.10.
+# Where tornado 4 looks for it, and Python had it until 3.9.
 collections.MutableMapping = collections.abc.MutableMapping
 from mentos import states  # noqa: E402
 from mentos.interface import Scheduler  # noqa: E402
@@ -18,7 +18,7 @@ from mentos.scheduler import SchedulerDriver  # noqa: E402
 
 
 def drain(futures):
-    """Replaces a generator that ends in a way that is an error since Python 3.7."""
+    """Its own ends in a way that Python takes for an error since 3.7."""
     while futures:
         yield futures.pop()
 
@@ -100,7 +100,7 @@ for _ in range(100):
     if any(framework['id'] == launcher.framework for framework in completed):
         S.ok('TEARDOWN -> completed_frameworks')
         S.done()
-        # Its threads would otherwise keep the process alive.
+        # Its threads would go on.
         os._exit(0)
     threading.Event().wait(0.1)
 S.fail('TEARDOWN did not complete the framework')

@@ -1,5 +1,5 @@
 """asgard-api-plugin-metrics-mesos: finds the leader by /redirect, reads /slaves, /tasks, /health and
-/metrics/snapshot, and serves derived metrics to a monitoring system through Flask."""
+/metrics/snapshot, and serves what it makes of them to a monitoring system by Flask."""
 import os
 import sys
 
@@ -20,7 +20,7 @@ client = api.test_client()
 
 
 def check(path, expected):
-    """Checks that the plugin's response for `path` has these values."""
+    """What it says at `path` has these values."""
     said = client.get(path).get_json()
     found = {key: said.get(key) for key in expected}
     if found != expected:

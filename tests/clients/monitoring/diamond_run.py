@@ -1,5 +1,5 @@
-"""diamond-next: runs the daemon with its Mesos collector, once against the leader and once against
-an agent. Its archive file holds the data that a time series database would receive."""
+"""diamond-next: the daemon itself with its own collector for Mesos, once for the leader and once for
+an agent. Its archive is what a time series database would get."""
 import os
 import signal
 import subprocess
@@ -53,7 +53,7 @@ S = Steps('diamond-next masters=%s agent=%s' % (MASTERS, AGENT))
 
 
 def collected(address, is_master, last):
-    """Returns the metrics collected from `address`, up to the second sample of `last`."""
+    """What the daemon collects from `address`, up to its second round of the metric `last`."""
     folder = tempfile.mkdtemp(prefix='diamond')
     host, port = address.rsplit(':', 1)
     with open(folder + '/diamond.conf', 'w') as file:
@@ -70,7 +70,7 @@ def collected(address, is_master, last):
             with open(folder + '/archive') as archive:
                 lines = archive.read().splitlines()
         is_there = sum(line.startswith('it.mesos.%s ' % last) for line in lines) >= 2
-    # Stop its child processes too.
+    # With the processes that it has started.
     os.killpg(daemon.pid, signal.SIGKILL)
     said = daemon.communicate()[0].decode()
     if not is_there:

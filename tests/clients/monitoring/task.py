@@ -1,5 +1,5 @@
-"""Runs one task during a monitoring test, so that there are metrics to check. Its resources are
-constants here, so the expected values do not come from the system under test."""
+"""One task that runs for as long as somebody watches, so that there are values to check. What it
+takes is known here, and nowhere else is it computed."""
 import getpass
 import os
 import sys
@@ -9,7 +9,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), '..'
 from pymesos import MesosSchedulerDriver, Scheduler  # noqa: E402
 
 FRAMEWORK = 'watched'
-# Mesos monitoring tools treat the part before the last dot as the application name.
+# Monitors of Mesos take what stands before the last dot for the name of the application.
 TASK = 'web.1'
 TAKES = {'cpus': 0.5, 'mem': 64.0}
 
@@ -42,7 +42,7 @@ class Watched(Scheduler):
 
 
 class Task(object):
-    """Runs the task on `agent` for the duration of the `with` block."""
+    """Runs it on `agent` while the block lasts."""
 
     def __init__(self, master, agent):
         self.scheduler = Watched(agent)

@@ -1,4 +1,4 @@
-"""Controls a `holdfast dev` cluster: finds the leader, kills it and restarts it."""
+"""A cluster of `holdfast dev` as a client's operator sees it: who leads, kill it, start it again."""
 import json
 import os
 import signal
@@ -15,13 +15,13 @@ def say(text):
 
 
 def fail(text):
-    """Exits the process without waiting for its threads."""
+    """Ends the process, whatever its threads do."""
     say('FAILED: ' + text)
     os._exit(1)
 
 
 def until(what, look):
-    """Polls until there is a result, and returns it."""
+    """Looks again and again until there is something to see, and returns it."""
     end = time.monotonic() + DEADLINE_SECONDS
     while time.monotonic() < end:
         seen = look()
@@ -41,7 +41,7 @@ class Cluster:
             return json.load(file)['masters']
 
     def zk(self):
-        """Returns the masters' zk:// addresses."""
+        """Where masters answer clients that know only zk://."""
         name = '--zk-listen='
         flags = (flag for master in self.masters() for flag in master['argv'])
         return ','.join(flag[len(name):] for flag in flags if flag.startswith(name))
@@ -60,7 +60,7 @@ class Cluster:
             connection.close()
 
     def read(self, path):
-        """Reads from the leader."""
+        """What the leader says."""
         def ask():
             for master in self.masters():
                 status, _, body = self.get(master['http'], path)
@@ -69,7 +69,7 @@ class Cluster:
         return until('an answer to ' + path, ask)
 
     def leader(self):
-        """Returns the leading master."""
+        """The master that leads."""
         def ask():
             for master in self.masters():
                 if self.get(master['http'], '/slaves')[0] == 200:
@@ -77,16 +77,16 @@ class Cluster:
         return until('a leader', ask)
 
     def kill_leader(self):
-        """Sends SIGKILL to the leader. Returns that master and the time."""
+        """kill -9. Returns who it was, and the moment."""
         leader = self.leader()
         at = time.monotonic()
         os.kill(leader['pid'], signal.SIGKILL)
-        # `dev` considers the master alive for as long as its port is open.
+        # `dev` would take it for alive as long as its port is.
         until('its end', lambda: not self.get(leader['http'], '/health')[0])
         return leader, at
 
     def resume(self):
-        """Restarts the stopped processes, and waits until the cluster serves."""
+        """Starts what does not run, and returns when all of it serves."""
         command = [self.program, 'dev', '--detach', '--dir', self.directory]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         if done.returncode:

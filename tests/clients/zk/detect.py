@@ -14,7 +14,7 @@ from cluster import fail, of_arguments, say, until
 
 
 class Watcher:
-    """A client that watches the leader with kazoo's recipes, as monitors and drivers do."""
+    """One client that watches by the recipes, as monitors and drivers do."""
 
     def __init__(self, hosts):
         self.client = KazooClient(hosts=hosts + '/mesos', timeout=10)
@@ -78,8 +78,8 @@ def main():
     rounds = int(sys.argv[3]) if len(sys.argv) > 3 else 5
     hosts = cluster.zk()
     check_reads(cluster, hosts)
-    # Start one client on each master, with the others as fallbacks, so that some clients lose their
-    # connection and some do not.
+    # One client with each master alone and all others to go to, so that some lose their connection
+    # and some do not.
     each = hosts.split(',')
     watchers = [Watcher(','.join(each[at:] + each[:at])) for at in range(len(each))]
     sessions = [watcher.client.client_id for watcher in watchers]

@@ -1,4 +1,4 @@
-"""Sends malformed input to the zk:// port. The next client must be served and no master may die.
+"""Garbage on the port for zk:// harms nobody: the next client is served, and no master dies.
 
 garbage.py HOLDFAST DIRECTORY [SEED]
 """
@@ -26,7 +26,7 @@ def framed(record):
 
 
 def garbage(chance):
-    """Returns random bytes or an almost valid request."""
+    """Bytes that are no request, or nearly one."""
     length = chance.choice((0, 1, 4, 8, 13, 40, 300, 20000))
     noise = bytes(chance.getrandbits(8) for _ in range(length))
     operation = chance.choice((1, 3, 4, 8, 9, 11, 12, 14, 100, 101, 105, -11, 77))
@@ -50,7 +50,7 @@ def main():
     for number in range(FRAMES):
         stream = connect(addresses[0])
         try:
-            # Half of the connections open a valid session first.
+            # Half of them are clients first.
             stream.sendall((hello if number % 2 else b'') + garbage(chance))
             if chance.random() < 0.2:
                 stream.settimeout(0.05)

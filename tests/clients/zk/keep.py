@@ -3,7 +3,7 @@ while leaders are killed under it.
 
 keep.py HOLDFAST DIRECTORY zk|one|HOST:PORT [ROUNDS]
 
-`zk` connects through zk://. `one` connects to the master that is the leader at the start.
+`zk` is the cluster as if it were a ZooKeeper, `one` the master that leads at the start.
 """
 import getpass
 import logging
@@ -58,7 +58,7 @@ class Keeper(Scheduler):
                 try:
                     self.offered(driver, offer)
                 except (OSError, HTTPException, RuntimeError):
-                    # The leader died, which invalidated its offers.
+                    # The leader died over it, and its offers with it.
                     pass
 
     def offered(self, driver, offer):
@@ -96,14 +96,14 @@ class Keeper(Scheduler):
 
 
 def volumes(cluster):
-    """Finds the volume in the leader's state."""
+    """The volume wherever the leader lists it."""
     slaves = cluster.read('/slaves')['slaves']
     each = (r for slave in slaves for r in slave['reserved_resources_full'].get(ROLE, []))
     return [r['disk']['persistence']['id'] for r in each if 'persistence' in r.get('disk', {})]
 
 
 def check(cluster, keeper, driver):
-    """Checks that the new leader has the same state as the previous one."""
+    """What the new leader has is what there was before."""
     keeper.states.clear()
     driver.reconcileTasks([{'task_id': {'value': TASK}}])
     until('TASK_RUNNING by reconciliation', lambda: 'TASK_RUNNING' in keeper.states)
@@ -117,7 +117,7 @@ def check(cluster, keeper, driver):
 
 
 def listen(driver):
-    """Records when the driver's own detector reported a leader."""
+    """When the driver was told of a leader, by its own detector."""
     told, take = [], driver.onNewMasterDetectedMessage
 
     def note(data):

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Clients that know one address only, unmodified, against a cluster of HOLDFAST: kazoo and pymesos
 # by zk://, and pymesos behind a proxy and with a master that is restarted (docs/leader-discovery.md).
-# Installs what they need in a temporary folder. Unavailable clients are reported and skipped.
+# Installs what they need in a temporary folder. What is not to be had is said and left out.
 #
 #   tests/clients/zk/run.sh HOLDFAST [ROUNDS]
 set -euo pipefail
@@ -18,7 +18,7 @@ stop() {
 }
 trap stop EXIT
 
-# Skips the rest of the run. This is a failure if skipping is not allowed.
+# Ends the run early. That is a failure where no test may be skipped.
 leave_out() {
   echo "left out: $1"
   [ -z "${REQUIRE_ALL_TESTS:-}" ] || exit 1
@@ -46,7 +46,7 @@ if ! install "$(grep kazoo requirements.txt)"; then
   leave_out "clients of zk://, because kazoo cannot be installed"
 fi
 has_pymesos=yes
-# These old packages must be built with the tools installed here.
+# Old packages: they take the build's tools from here.
 if ! { install 'setuptools<70' wheel pytest-runner &&
   install --no-build-isolation -r requirements.txt; } >"$dir/pip.log" 2>&1; then
   has_pymesos=

@@ -1,7 +1,7 @@
-# Bash completion for holdfast. Source this file, or install it for bash-completion.
+# Completes command lines of holdfast in bash. Source it, or put it where bash-completion looks.
 
 _holdfast() {
-    # Bash also splits words at : and =. Rejoin them, so that only whitespace ends a word.
+    # Bash breaks words at : and =, too. Only a blank ends a word here.
     local rest=${COMP_LINE:0:COMP_POINT} words=() word place
     for ((place = 0; place <= COMP_CWORD; place++)); do
         if ((place == 0)) || [[ $rest == [[:space:]]* ]]; then
@@ -13,12 +13,12 @@ _holdfast() {
         words[${#words[@]} - 1]+=$word
         rest=${rest#"$word"}
     done
-    # Run the program as typed, unless it is an alias.
+    # The one that is typed, unless that is another name for it.
     local found IFS=$'\n' program
     program=$(type -P -- "$1") || program=holdfast
     found=($("$program" __complete "${words[@]}" 2>/dev/null))
     found=("${found[@]%%$'\t'*}")
-    # Bash replaces only the text after the last : or =.
+    # What bash replaces begins behind the last : or =.
     word=${words[${#words[@]} - 1]}
     COMPREPLY=("${found[@]#"${word%"${word##*[:=]}"}"}")
     if [[ ${#found[@]} == 1 && ${found[0]} == *[/=] ]]; then
