@@ -95,7 +95,7 @@ fn every_flag_of_the_contract_parses() {
 
 #[test]
 fn authenticate_frameworks_requires_credentials_of_frameworks() {
-    check_refused(&["--authenticate-frameworks"], "frameworks: expected --credentials");
+    check_refused(&["--authenticate-frameworks"], "frameworks: requires --credentials");
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("credentials");
     std::fs::write(&file, r#"{"credentials": [{"principal": "a", "secret": "b"}]}"#).unwrap();
@@ -120,17 +120,17 @@ fn mistakes_say_what_where_and_what_was_expected() {
     check_refused(&["--agent-ping-timeout=1ms"], "--agent-ping-timeout 1ms: expected from 1secs");
     check_refused(&["--max-agent-ping-timeouts=0"], "max-agent-ping-timeouts");
     check_refused(&["--heartbeat-interval=5"], "heartbeat-interval");
-    check_refused(&["--authenticate-http"], "--authenticate-http: expected --credentials");
-    check_refused(&["--authenticate-agents"], "--authenticate-agents: expected --credentials");
+    check_refused(&["--authenticate-http"], "--authenticate-http: requires --credentials");
+    check_refused(&["--authenticate-agents"], "--authenticate-agents: requires --credentials");
     check_refused(&["--authenticate-http=yes"], "yes");
     check_refused(&["--credentials=/nonexistent/file"], "--credentials '/nonexistent/file'");
     check_refused(&["--acls=/nonexistent/file"], "--acls '/nonexistent/file': ");
     check_refused(&["--acls={nope"], "--acls '{nope': expected a JSON object");
-    check_refused(&["--acls={\"view_role\":[]}"], "'view_role' is no action");
-    check_refused(&["--tls-ca=c"], "--tls-ca 'c': expected --tls-cert and --tls-key beside it");
-    check_refused(&["--tls-cert=c"], "--tls-key '': expected beside the certificate");
+    check_refused(&["--acls={\"view_role\":[]}"], "'view_role' is not an ACL action");
+    check_refused(&["--tls-ca=c"], "--tls-ca 'c': requires --tls-cert and --tls-key");
+    check_refused(&["--tls-cert=c"], "--tls-key '': required with a certificate");
     check_refused(&["--tls-cert=/nonexistent/c", "--tls-key=k"], "--tls-cert '/nonexistent/c': No");
-    check_refused(&["--peer-tls-key=k"], "--peer-tls-cert '': expected beside the key");
+    check_refused(&["--peer-tls-key=k"], "--peer-tls-cert '': required with a key");
     check_refused(&["--roles=a,*/b"], "--roles '*/b': expected a role, ");
     check_refused(&["--recovery-agent-removal-limit=80"], "expected a percentage");
     check_refused(&["--registry-max-agent-count=-1"], "registry-max-agent-count");
@@ -149,10 +149,10 @@ fn peers_contain_this_master_once() {
     for (text, expected) in [
         ("", "--peers: expected"),
         ("1=h:1", "--peers: expected an entry for --id 2, found 1"),
-        ("2=h:1,2=h:2", "the id 2 stands there twice"),
+        ("2=h:1,2=h:2", "the id 2 is listed twice"),
         ("h:1", "found no '='"),
-        ("x=h:1", "the id is a whole number from 1"),
-        ("0=h:1", "the id is a whole number from 1"),
+        ("x=h:1", "the id must be a positive integer"),
+        ("0=h:1", "the id must be a positive integer"),
         ("2=h", "--peers '2=h': expected id=host:port, expected host:port"),
         ("2=0.0.0.0:1", "the peers can reach"),
     ] {

@@ -86,14 +86,14 @@ async fn restored_disk_is_accepted_and_works_again() {
     let unasked = dev.reconcile(&["--accept"]);
     assert!(errors(&unasked).contains("--yes"), "{unasked:?}");
     let dry = dev.reconcile(&["--accept", "--dry-run"]);
-    assert!(text(&dry).contains("forgotten: ") && text(&dry).contains("nothing was done"));
+    assert!(text(&dry).contains("forgotten: ") && text(&dry).contains("nothing was changed"));
     assert_eq!(dev.discrepancy().await, found, "nothing was done");
 
     assert_success(&dev.reconcile(&["--accept", "--yes"]));
     dev.create("v2", 202, "").await;
     assert!(text(&dev.reconcile(&[])).contains("nothing differs"));
     let again = dev.reconcile(&["--accept", "--yes"]);
-    assert!(errors(&again).contains("holds what the log says"), "{again:?}");
+    assert!(errors(&again).contains("already match the log"), "{again:?}");
     let directory = dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1");
     assert!(directory.join("precious").exists(), "the data was removed");
 

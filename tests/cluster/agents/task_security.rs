@@ -206,7 +206,7 @@ async fn the_packaged_settings_close_every_port() {
 fn warnings(process: &str, host: &str, more: &[String]) -> Vec<String> {
     let folder = tempfile::tempdir().unwrap();
     let (own, ready): (&[&str], _) = match process {
-        "master" => (&["--id=1", "--peers=1=127.0.0.1:6050"], "master serves"),
+        "master" => (&["--id=1", "--peers=1=127.0.0.1:6050"], "master is listening"),
         _ => (&["--master=127.0.0.1:5051"], "checkpoint read"),
     };
     let mut command = Command::new("unshare");

@@ -126,7 +126,7 @@ async fn until_renewed(dev: &Dev) {
         let expected = if matches!(member, Member::Master(_)) { 2 } else { 1 };
         let renewed = wait::until("renewed certificates", DEADLINE, async || {
             let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
-            let count = log.matches("renewed certificates are in force").count();
+            let count = log.matches("reloaded the TLS certificates").count();
             (count >= expected).then_some(()).ok_or(log)
         });
         renewed.await.unwrap();
@@ -158,7 +158,7 @@ async fn life_of_a_volume_where_nobody_gets_in_unknown() {
     }
     let foreign = Authority::new(keys.dir.path(), "foreign");
     let (code, told) = by(&dev, &foreign.ca, ("ops", "s3cret"), &["status"]);
-    assert!(code == 1 && told.contains("authority that is not ours"), "{code} {told}");
+    assert!(code == 1 && told.contains("issued by an untrusted CA"), "{code} {told}");
     let plain = holdfast(&["--master", &dev.cluster.masters()[0], "status"]);
     assert!(errors(&plain).contains("This port speaks TLS"), "{}", errors(&plain));
 

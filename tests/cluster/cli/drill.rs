@@ -147,7 +147,7 @@ async fn planted_loss_is_reported() {
     assert_eq!(output.status.code(), Some(1), "{said}{}", errors(&output));
     assert!(said.contains("violation: "), "{said}");
     let page = fs::read_to_string(&report).unwrap();
-    assert!(page.contains("What did not hold"), "{page}");
+    assert!(page.contains("<h2>Violations</h2>"), "{page}");
 }
 
 fn storm(dev: &Dev, report: &Path) -> Output {

@@ -65,7 +65,7 @@ async fn a_leader_says_that_it_has_lost_its_majority() {
     for other in dev.cluster.members().filter(|member| *member != leader) {
         dev.cluster.signal(other, Signal::KILL).unwrap();
     }
-    log_with(&dev, leader, "no majority of the masters answers").await;
+    log_with(&dev, leader, "lost contact with a quorum").await;
 }
 
 #[tokio::test]

@@ -206,10 +206,10 @@ async fn files_that_are_no_backup_and_directories_that_are_in_use_are_refused() 
         bytes
     };
     for (content, text) in [
-        (vec![], "no snapshot"),
-        (bytes[..bytes.len() - 1].to_vec(), "ends in the middle"),
+        (vec![], "not a Holdfast snapshot"),
+        (bytes[..bytes.len() - 1].to_vec(), "it is truncated after"),
         (flipped, "damaged"),
-        (b"{\"json\": true, \"and\": 7}".to_vec(), "no snapshot"),
+        (b"{\"json\": true, \"and\": 7}".to_vec(), "not a Holdfast snapshot"),
     ] {
         fs::write(&bad, content).unwrap();
         let said = target(&bad, &empty);

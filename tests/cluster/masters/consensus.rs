@@ -53,7 +53,7 @@ async fn cut_journal_stops_the_master_until_it_is_recovered() {
     dev.cluster.start(FIRST).unwrap();
     let (code, said) = exit_of(&mut dev, FIRST).await;
     assert_eq!(code, 1, "{said}");
-    for part in ["raft-log-0.journal is corrupt: it is cut", "server replace", "--cut-journal"] {
+    for part in ["raft-log-0.journal is corrupt: it is truncated", "server replace", "--cut-journal"] {
         assert!(said.contains(part), "{said}");
     }
     assert_eq!((files(&dir), fs::read(&journal).unwrap()), (before, cut.to_vec()));

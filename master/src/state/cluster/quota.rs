@@ -26,7 +26,7 @@ pub struct QuotaUpdate {
     #[serde(default, skip_serializing_if = "is_false")]
     pub force: bool,
     /// Precondition on the roles' existing quotas.
-    #[serde(default, skip_serializing_if = "Prior::is_any")]
+    #[serde(default, skip_serializing_if = "QuotaPrecondition::is_any")]
     pub prior: Prior,
 }
 

@@ -28,7 +28,7 @@ pub(super) struct FrameworkRow {
     info: Arc<FrameworkInfo>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     suppressed: BTreeSet<Role>,
-    #[serde(default, skip_serializing_if = "Opaque::is_empty")]
+    #[serde(default, skip_serializing_if = "RawMessage::is_empty")]
     constraints: Opaque,
     epoch: u64,
     connection: Connection,

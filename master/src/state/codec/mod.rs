@@ -201,7 +201,7 @@ struct AgentRow {
     boot_counter: u64,
     info: Arc<AgentInfo>,
     status: AgentStatus,
-    #[serde(default, skip_serializing_if = "Presence::is_here")]
+    #[serde(default, skip_serializing_if = "Presence::is_present")]
     presence: Presence,
     #[serde(default, skip_serializing_if = "is_zero")]
     absences: u64,

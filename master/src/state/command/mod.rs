@@ -425,7 +425,7 @@ pub struct Subscription {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub suppressed: BTreeSet<Role>,
     /// The encoded `mesos.v1.scheduler.OfferConstraints`, or empty.
-    #[serde(default, skip_serializing_if = "Opaque::is_empty")]
+    #[serde(default, skip_serializing_if = "RawMessage::is_empty")]
     pub constraints: Opaque,
 }
 

@@ -47,7 +47,7 @@ pub struct TaskRow {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kill: Option<KillRequest>,
     /// The encoded `mesos.v1.TaskInfo` from the framework.
-    #[serde(default, skip_serializing_if = "Opaque::is_empty")]
+    #[serde(default, skip_serializing_if = "RawMessage::is_empty")]
     pub info: Opaque,
     /// Wall time of its launch, for display.
     pub launched_at: Timestamp,
