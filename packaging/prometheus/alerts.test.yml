@@ -1,5 +1,5 @@
-# For `promtool test rules`: each alert is silent while all is well, fires when something is not, and
-# is silent again when that is over. Good for two hours, bad for one, good for two.
+# Run with `promtool test rules`. Each series is healthy for two hours, faulty for one, then healthy
+# for two. Each alert must fire during the fault, and neither before nor after it.
 rule_files:
   - alerts.yml
 
@@ -17,7 +17,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: Nobody leads. Nothing can be changed; tasks run on.
+              summary: The cluster has no leader and accepts no changes. Tasks keep running.
       - {eval_time: 290m, alertname: HoldfastNoLeader}
   - interval: 1m
     input_series:
@@ -30,7 +30,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
-              summary: Master m1:5050 does not answer.
+              summary: Master m1:5050 is unreachable.
       - {eval_time: 290m, alertname: HoldfastMasterDown}
   - interval: 1m
     input_series:
@@ -45,7 +45,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
-              summary: Master m1:5050 is 25000 entries behind.
+              summary: Master m1:5050 is 25000 log entries behind.
       - {eval_time: 290m, alertname: HoldfastMasterBehind}
   - interval: 1m
     input_series:
@@ -58,7 +58,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: 6 new terms within an hour.
+              summary: 6 new Raft terms in the last hour.
       - {eval_time: 290m, alertname: HoldfastElections}
   - interval: 1m
     input_series:
@@ -71,7 +71,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
-              summary: The disk of master m1:5050 does not answer.
+              summary: A disk write on master m1:5050 is stalled.
       - {eval_time: 290m, alertname: HoldfastDiskStalled}
   - interval: 1m
     input_series:
@@ -86,7 +86,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
-              summary: One in 100 writes of master m1:5050 takes 0.2 s.
+              summary: The p99 fsync latency of master m1:5050 is 0.2 s.
       - {eval_time: 290m, alertname: HoldfastDiskSlow}
   - interval: 1m
     input_series:
@@ -112,7 +112,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
-              summary: The state of master m1:5050 differed from that of the majority.
+              summary: The state of master m1:5050 diverged from the majority.
       - {eval_time: 290m, alertname: HoldfastStateDiffers}
   - interval: 1m
     input_series:
@@ -125,7 +125,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: The masters have put a new alarm on record.
+              summary: The masters raised a new alarm.
       - {eval_time: 290m, alertname: HoldfastAlarm}
   - interval: 1m
     input_series:
@@ -140,7 +140,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: "m1:5050", job: "holdfast-master"}
             exp_annotations:
-              summary: Master m1:5050 will soon take no more connections.
+              summary: Master m1:5050 is using over 80% of its file descriptors.
       - {eval_time: 290m, alertname: HoldfastOpenFiles}
   - interval: 1m
     input_series:
@@ -153,7 +153,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: 2 agents are not there.
+              summary: 2 agents are disconnected or unreachable.
       - {eval_time: 290m, alertname: HoldfastAgentsAway}
   - interval: 1m
     input_series:
@@ -192,5 +192,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: "a1:5051", job: "holdfast-agent"}
             exp_annotations:
-              summary: On agent a1:5051 3 volumes hold more than their size.
+              summary: Agent a1:5051 has 3 volumes that exceed their size.
       - {eval_time: 290m, alertname: HoldfastVolumesOverSize}

@@ -1,4 +1,4 @@
-# Each alert has a section of its name in docs/operations.md.
+# Each alert has a runbook section with the same name in docs/operations.md.
 groups:
   - name: holdfast
     rules:
@@ -7,41 +7,41 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: Nobody leads. Nothing can be changed; tasks run on.
+          summary: The cluster has no leader and accepts no changes. Tasks keep running.
 
       - alert: HoldfastMasterDown
         expr: up{job="holdfast-master"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Master {{ $labels.instance }} does not answer.
+          summary: Master {{ $labels.instance }} is unreachable.
 
       - alert: HoldfastMasterBehind
         expr: scalar(max(master_raft_committed_index)) - master_raft_applied_index > 10000
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Master {{ $labels.instance }} is {{ $value }} entries behind.
+          summary: Master {{ $labels.instance }} is {{ $value }} log entries behind.
 
       - alert: HoldfastElections
         expr: max(master_raft_term) - max(master_raft_term offset 1h) > 3
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} new terms within an hour."
+          summary: "{{ $value }} new Raft terms in the last hour."
 
       - alert: HoldfastDiskStalled
         expr: master_raft_disk_stalled_seconds > 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: The disk of master {{ $labels.instance }} does not answer.
+          summary: A disk write on master {{ $labels.instance }} is stalled.
 
       - alert: HoldfastDiskSlow
         expr: master_raft_fsync_p99_seconds > master_raft_election_timeout_seconds / 4
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: One in 100 writes of master {{ $labels.instance }} takes {{ $value }} s.
+          summary: The p99 fsync latency of master {{ $labels.instance }} is {{ $value }} s.
 
       - alert: HoldfastDiskFull
         expr: master_raft_disk_full == 1
@@ -53,27 +53,27 @@ groups:
         expr: master_raft_quarantined == 1 or increase(master_raft_divergences_total[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: The state of master {{ $labels.instance }} differed from that of the majority.
+          summary: The state of master {{ $labels.instance }} diverged from the majority.
 
       - alert: HoldfastAlarm
         expr: max(master_alarms) > max(master_alarms offset 1h)
         labels: {severity: critical}
         annotations:
-          summary: The masters have put a new alarm on record.
+          summary: The masters raised a new alarm.
 
       - alert: HoldfastOpenFiles
         expr: process_open_fds{job="holdfast-master"} / process_max_fds > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Master {{ $labels.instance }} will soon take no more connections.
+          summary: Master {{ $labels.instance }} is using over 80% of its file descriptors.
 
       - alert: HoldfastAgentsAway
         expr: sum(master_agents{state=~"disconnected|unreachable"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} agents are not there."
+          summary: "{{ $value }} agents are disconnected or unreachable."
 
       - alert: HoldfastOperationsPending
         expr: time() - master_operations_oldest_pending_timestamp_seconds > 300
@@ -94,4 +94,4 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: On agent {{ $labels.instance }} {{ $value }} volumes hold more than their size.
+          summary: Agent {{ $labels.instance }} has {{ $value }} volumes that exceed their size.

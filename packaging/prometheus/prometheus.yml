@@ -1,4 +1,4 @@
-# Scrapes masters and agents, and watches them by the rules of alerts.yml.
+# Scrapes masters and agents, and evaluates the alert rules in alerts.yml.
 rule_files:
   - alerts.yml
 
